@@ -300,6 +300,7 @@ mutants! {
 
     // The disk budget.
     DeferredRecordsLive: "A thinned chunk stays in its file, and what it has lost is not listed as dead.",
+    GarbageStays: "A file that is mostly live is not rewritten, however short the disk is.",
     ReplacedCheckpointUncounted: "The changes of a checkpoint count as written when another one replaces it.",
 
     // Large writes.

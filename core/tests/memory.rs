@@ -3,6 +3,7 @@
 use allocation_counter::{measure, opt_out};
 use bytes::Bytes;
 use keel_core::command::{Delete, Put};
+use keel_core::disk_budget::FreeSpace;
 use keel_core::mvcc::{Chunk, Import, RestoredStore, Store};
 use keel_core::node::{Restored, idle_config, still, still_for_check};
 use keel_core::raft::{Body, Configuration, Message};
@@ -10,7 +11,7 @@ use keel_core::rng::Rng;
 use keel_core::state::{LeaseRecord, StateEncoder};
 use keel_core::{
     Boot, Command, Entry, HardState, Index, Input, Instant, Keys, LeaseId, Node, NodeId, Output,
-    Payload, Proposal, RawEntry, Resources, SpillBatch, Term, Ticket,
+    Payload, Planner, Proposal, RawEntry, Resources, SpillBatch, Term, Ticket,
 };
 use std::sync::Arc;
 
@@ -263,6 +264,23 @@ fn entries_are_applied_after_the_budget_has_shrunk_below_the_changes() {
     follower.step(Input::MemoryBudget { bytes: BUDGET / 32 });
     follower.apply(Command::Put(Put { key: "k".into(), ..Put::default() }));
     assert_eq!(follower.keys(), 1);
+}
+
+#[test]
+fn a_follower_takes_no_entries_while_its_disk_space_is_freed() {
+    let mut follower = Follower::start(boot(files(0, LeaseId::NONE, 0), None));
+    let mut planner = Planner::create(Default::default());
+    for (free, takes) in [(0, false), (u64::MAX, true)] {
+        let (free, view) = (FreeSpace::shared(free).with_unlinked(1 << 30), follower.node.view());
+        for input in planner.review_space(Instant(0), free, &view, Default::default()) {
+            follower.step(input);
+        }
+        assert_eq!(follower.node.proposal_allowance() > 0, takes);
+        let entries = vec![put_entry(Index(2), "k".into())];
+        let body = Body::Append { prev: Index(1), prev_term: Term(1), entries, commit: Index(1) };
+        follower.step(Input::Peer { from: LEADER, message: Message { term: Term(2), body } });
+        assert_eq!(follower.node.last_entry().1 == Index(2), takes);
+    }
 }
 
 #[test]

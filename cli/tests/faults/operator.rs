@@ -107,7 +107,7 @@ fn fill_the_disk(flag: &str) {
     });
 }
 
-/// As in etcd, `--max-snapshots` sets how many snapshots are kept to recover from; zero keeps all.
+/// As in etcd, `--max-snapshots` sets how many snapshots are kept to recover from; zero sets no number.
 #[test]
 fn a_member_goes_on_from_as_many_snapshots_as_it_was_told_to_keep() {
     block_on(async {

@@ -37,7 +37,7 @@ impl Node {
             }
             Input::DiskFreed => self.raft.set_disk_full(false),
             Input::DiskFull => self.raft.set_disk_full(true),
-            Input::ReclaimDisk { defragments: true } => self.defragment(None),
+            Input::ReclaimDisk { defragments: true } => self.thin_chunks(),
             Input::ReclaimDisk { defragments: false } => self.checkpoint_early(),
             Input::LinkDown { peer } => {
                 self.links.down(peer);

@@ -24,10 +24,13 @@ impl Node {
         if self.maintenance.is_compacting(now, is_urgent, &self.state) {
             return;
         }
+        let rewrites_files = self.maintenance.rewrites_files();
         let has_ended = self.maintenance.defragment_step(&mut self.state, &mut self.outbox);
         // A checkpoint rewrites the files. A member that has applied no entry has no state to store.
         if has_ended && self.state.index() > Index(0) {
-            self.outbox.push(Output::Defragment);
+            if rewrites_files {
+                self.outbox.push(Output::Defragment);
+            }
             self.checkpoint_now();
         }
     }
@@ -35,6 +38,16 @@ impl Node {
     pub(super) fn defragment(&mut self, asker: Option<Ticket>) {
         if !self.raft.is_damaged() {
             self.maintenance.defragment(asker);
+        }
+    }
+
+    /// Shows the planner the dead versions within chunks. It chooses the files to rewrite, unless a full disk
+    /// needs all that a defragmentation frees.
+    pub(super) fn thin_chunks(&mut self) {
+        if self.raft.is_disk_full() {
+            self.defragment(None);
+        } else if !self.raft.is_damaged() {
+            self.maintenance.thin_chunks();
         }
     }
 

@@ -69,7 +69,10 @@ impl Node {
                 self.inherit_lease_times();
             }
             Some(Extension::Progress) => self.raft.on_progress(from),
-            None => {}
+            Some(Extension::AwaitsRoom(awaits)) if from == NodeId::NONE => {
+                self.raft.set_awaits_room(awaits)
+            }
+            Some(Extension::AwaitsRoom(_)) | None => {}
         }
     }
 }

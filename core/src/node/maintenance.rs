@@ -181,10 +181,20 @@ impl Maintenance {
     /// may have been removed meanwhile.
     pub(super) fn defragment(&mut self, asker: Option<Ticket>) {
         let under_way = self.defragmentation.get_or_insert_default();
+        under_way.rewrites_files = true;
         if let Some(asker) = asker {
             under_way.chunk = 0;
             under_way.waiting_tickets.push(asker);
         }
+    }
+
+    /// Starts the part of a defragmentation that is done in memory.
+    pub(super) fn thin_chunks(&mut self) {
+        self.defragmentation.get_or_insert_default();
+    }
+
+    pub(super) fn rewrites_files(&self) -> bool {
+        self.defragmentation.as_ref().is_some_and(|it| it.rewrites_files)
     }
 
     pub(super) fn can_defragment(&self, state: &StateMachine) -> bool {
@@ -218,6 +228,8 @@ impl Maintenance {
 struct Defragmentation {
     /// The next chunk to process.
     chunk: u64,
+    /// Whether all files with dead space are rewritten afterwards.
+    rewrites_files: bool,
     /// The requests that wait for its end.
     waiting_tickets: Vec<Ticket>,
 }

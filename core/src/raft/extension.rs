@@ -19,6 +19,7 @@ use core::time::Duration;
 const REPORT: u8 = 1;
 const LEASE_TIMES: u8 = 2;
 const PROGRESS: u8 = 3;
+const AWAITS_ROOM: u8 = 4;
 
 /// The defaults of the fields from `is_disk_full` on, which the reports of earlier versions lack.
 const LATER_FIELDS: [u8; 5] = [0; 5];
@@ -36,6 +37,8 @@ pub(crate) enum Extension {
     LeaseTimes(LeaseTimes),
     /// See [`Message::progress`].
     Progress,
+    /// Whether writes wait while disk space is freed. It comes from the member's own planner, and is never sent.
+    AwaitsRoom(bool),
 }
 
 /// What a member tells a peer about itself at each review.
@@ -157,6 +160,7 @@ impl Extension {
         let body = match self {
             Extension::Report(report) => tagged(REPORT, &report),
             Extension::LeaseTimes(times) => tagged(LEASE_TIMES, &times),
+            Extension::AwaitsRoom(awaits) => tagged(AWAITS_ROOM, &awaits),
             Extension::Progress => Body::ReadReply {
                 index: Index::default(),
                 context: Bytes::from_static(&[PROGRESS]),
@@ -185,6 +189,7 @@ impl Extension {
                         .filter(PeerReport::is_in_range)
                         .map(Extension::Report),
                     LEASE_TIMES => LeaseTimes::decode(fields).map(Extension::LeaseTimes),
+                    AWAITS_ROOM => bool::decode(fields).map(Extension::AwaitsRoom),
                     PROGRESS => Some(Extension::Progress),
                     _ => None,
                 }

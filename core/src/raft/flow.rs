@@ -4,6 +4,7 @@
 //! - A follower with a backlog, or with many entries that wait for a quorum, ignores appends. To its leader they
 //!   are lost, so this works with etcd's, too.
 //! - It has to take any number of uncommitted entries of older terms, so it spills those.
+//! - A member that is freeing the last of its disk space holds back all writes, and ignores appends.
 //! - A leader keeps the log for followers that respond, and holds back large writes for a while when one is
 //!   about to need a snapshot. It does not wait for a learner, or for one that is less than half as fast.
 
@@ -33,6 +34,8 @@ pub(super) struct Flow {
     is_full: bool,
     /// Whether this leader waits for a follower.
     awaits_follower: bool,
+    /// Whether this member waits for disk space that is being freed.
+    awaits_room: bool,
     reviewed_at: Instant,
 }
 
@@ -43,6 +46,7 @@ crate::code::code!(struct Flow {
     lagging_since,
     is_full,
     awaits_follower,
+    awaits_room,
     reviewed_at,
 });
 
@@ -55,6 +59,7 @@ impl Flow {
             lagging_since: None,
             is_full: false,
             awaits_follower: false,
+            awaits_room: false,
             reviewed_at: Instant::default(),
         }
     }
@@ -130,12 +135,16 @@ impl Raft {
         flow.lagging_since = is_lagging.then(|| flow.lagging_since.unwrap_or(self.now));
     }
 
+    pub(crate) fn set_awaits_room(&mut self, awaits: bool) {
+        self.flow.awaits_room = awaits;
+    }
+
     /// See [`Node::proposal_allowance`](crate::Node::proposal_allowance).
     pub(crate) fn proposal_allowance(&self) -> usize {
         let Flow { budget, checkpoint_backlog, awaits_follower, is_full, .. } = self.flow;
         let in_flight = self.member_count() * budget.proposed();
         let backlog = checkpoint_backlog + self.log.pending_bytes().saturating_sub(in_flight);
-        if backlog > 2 * budget.checkpoint() || is_full {
+        if backlog > 2 * budget.checkpoint() || is_full || self.flow.awaits_room {
             0
         } else if backlog > budget.checkpoint() || awaits_follower {
             PROPOSED_BYTES_LAGGING
@@ -184,6 +193,9 @@ impl Raft {
     /// The backlog, or the entries that wait for a quorum, whichever is more. Leaders of ours keep the latter
     /// small, while one of etcd sends whatever its clients write.
     fn fullness(&self) -> usize {
+        if self.flow.awaits_room {
+            return usize::MAX;
+        }
         self.backlog().max(self.uncommitted_bytes()).max(self.spillable_bytes())
     }
 

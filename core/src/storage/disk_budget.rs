@@ -11,6 +11,14 @@ use core::fmt;
 /// A new file takes at most one part in so many of the room, so that none holds unused space that others lack.
 pub(crate) const FILES_PER_ROOM: u64 = 8;
 
+/// Dead bytes are left alone unless they are more than one part in so many. That bounds what is copied to free one.
+const GARBAGE_FRACTION: u64 = 16;
+
+/// The dead bytes among a total, or zero if they are too few to copy the others for.
+pub(crate) fn worth_freeing(dead: u64, total: u64) -> u64 {
+    if dead > total / GARBAGE_FRACTION { dead } else { 0 }
+}
+
 /// The free bytes of a member's file systems.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FreeSpace {
@@ -113,7 +121,7 @@ pub enum SpacePriority {
     Essential,
     /// Writes that add data, imports and received snapshots.
     Data,
-    /// etcd's files.
+    /// etcd's files. Without this much room, writes also wait for space that is being freed.
     Rollback,
     /// Older checkpoints, log files that a checkpoint covers, and quarantined copies.
     Optional,

@@ -12,6 +12,7 @@
 //! Before it polls, the driver tells the time with [`Planner::tick`], so that an idle log is sealed.
 
 pub(crate) mod layout;
+mod reclaim;
 mod recovery;
 mod salvage;
 mod space;
@@ -104,7 +105,7 @@ impl Planner {
     fn with(log: LogPlanner, files: StateFiles, removals: VecDeque<File>) -> Planner {
         let spent = VecDeque::new();
         Planner {
-            space: SpaceLedger::new(log.options().clone()),
+            space: SpaceLedger::new(log.options().clone(), files.live_bytes()),
             log,
             files,
             receptions: Receptions::default(),
@@ -121,7 +122,7 @@ impl Planner {
     /// Queues a write to the log.
     pub fn persist(&mut self, mark: Mark, write: Write) {
         let bytes = write.entries.iter().map(|entry| entry.payload.bytes().len() as u64);
-        self.space.logged += bytes.sum::<u64>();
+        self.space.count_logged(bytes.sum());
         self.log.persist(mark, write);
     }
 
@@ -189,10 +190,10 @@ impl Planner {
     pub fn store(&mut self, mark: Mark, checkpoint: Arc<Checkpoint>) {
         let image = CheckpointImage::without_chunks(&checkpoint);
         self.space.storing += core::mem::take(&mut self.space.logged);
+        self.space.checkpointed = checkpoint.kv.usage().total.cast_unsigned();
         if let Some(is_written) = self.files.replacement(checkpoint.lineage) {
             self.space.installing = Some(mark);
-            self.space.storing =
-                if is_written { 0 } else { checkpoint.kv.usage().total.cast_unsigned() };
+            self.space.storing = if is_written { 0 } else { self.space.checkpointed };
         }
         self.log.store(image.index, image.term);
         self.files.store(mark, image, Chunks::FromView(checkpoint.kv.clone()));
@@ -392,7 +393,10 @@ impl Planner {
         if !self.files.has_queued() {
             self.space.storing = 0;
         }
-        self.shed();
+        if self.is_disk_short() {
+            self.shed();
+            self.expire_space();
+        }
         Done { persisted: None, stored: Some((finished.mark, finished.placed)) }
     }
 }

@@ -7,11 +7,12 @@ use keel_core::entry::{HardState, Write};
 use keel_core::mvcc::{Compaction, Store};
 use keel_core::node::still;
 use keel_core::planner::{FileOptions, Planner};
+use keel_core::rng::Rng;
 use keel_core::state::Checkpoint;
 use keel_core::state::image::ImageChunk;
 use keel_core::types::{Index, Mark, NodeId, Term};
 use keel_core::wal::GroupCommit;
-use keel_core::{Boot, Input, Instant, Keys};
+use keel_core::{Boot, Input, Instant, Keys, View};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,18 +31,27 @@ struct Member {
     last: u64,
     marks: u64,
     now: Instant,
+    /// The bytes written to state files.
+    stored_bytes: u64,
 }
 
 impl Member {
     fn new() -> Member {
-        let options = FileOptions {
-            cluster: 0xc1,
-            node: NodeId(0xa1),
-            checkpoints_kept: 5,
-            ..FileOptions::default()
-        };
+        Member::with(FileOptions { checkpoints_kept: 5, ..FileOptions::default() })
+    }
+
+    fn with(options: FileOptions) -> Member {
+        let options = FileOptions { cluster: 0xc1, node: NodeId(0xa1), ..options };
         let (planner, state) = (Planner::create(options.clone()), World::new(options));
-        Member { planner, files: BTreeMap::new(), state, last: 0, marks: 0, now: Instant(0) }
+        Member {
+            planner,
+            files: BTreeMap::new(),
+            state,
+            last: 0,
+            marks: 0,
+            now: Instant(0),
+            stored_bytes: 0,
+        }
     }
 
     /// Carries out everything that the planner asks for.
@@ -57,6 +67,9 @@ impl Member {
             match op {
                 DiskOp::Allocate { file, len } => drop(self.files.insert(file, len)),
                 DiskOp::Remove { file } => drop(self.files.remove(&file)),
+                DiskOp::Write { file: File::State(_), .. } => {
+                    self.stored_bytes += op.written() as u64
+                }
                 DiskOp::Write { .. } | DiskOp::Sync { .. } | DiskOp::Publish { .. } => {}
             }
         }
@@ -65,13 +78,13 @@ impl Member {
     }
 
     /// Lets 10 ms pass, in which it measures its disk, begins the checkpoint that this calls for, and takes a step.
-    fn work(&mut self, store: &Store, free: FreeSpace) {
+    fn work(&mut self, store: &mut Store, free: FreeSpace) {
         self.now = self.now.after(Duration::from_millis(10));
-        let in_use = store.view().database_usage().in_use.cast_unsigned();
-        for input in self.planner.review_space(self.now, free, in_use, <_>::default()) {
+        for input in self.planner.review_space(self.now, free, &self.view(store), <_>::default()) {
             let Input::ReclaimDisk { defragments } = input else { continue };
-            if defragments {
-                self.planner.defragment();
+            let mut next = defragments.then_some(0);
+            while let Some(chunk) = next {
+                next = store.defragment_step(chunk, 128);
             }
             self.store(store);
         }
@@ -81,15 +94,35 @@ impl Member {
     /// Writes log entries of 1 MiB.
     fn write(&mut self, entries: u64) {
         for _ in 0..entries {
-            self.last += 1;
-            self.marks += 1;
-            let value = Bytes::from_static(&[0; MIB as usize]);
-            let hard = HardState { term: Term(1), commit: Index(self.last), ..<_>::default() };
-            let entries = vec![entry(1, self.last, value)];
-            let write = Write { hard: Some(hard), entries, ..Write::default() };
-            self.planner.persist(Mark(self.marks), write);
+            self.queue_entry(Bytes::from_static(&[0; MIB as usize]));
             self.settle();
         }
+    }
+
+    fn queue_entry(&mut self, value: Bytes) {
+        self.last += 1;
+        self.marks += 1;
+        let hard = HardState { term: Term(1), commit: Index(self.last), ..<_>::default() };
+        let entries = vec![entry(1, self.last, value)];
+        let write = Write { hard: Some(hard), entries, ..Write::default() };
+        self.planner.persist(Mark(self.marks), write);
+    }
+
+    /// Works until the planner takes a write, then logs and applies a put.
+    fn put(&mut self, store: &mut Store, put: &Put, free: impl Fn(&Member) -> FreeSpace) {
+        self.work(store, free(self));
+        while self.planner.holds_writes() {
+            self.work(store, free(self));
+        }
+        self.queue_entry(put.value.clone());
+        self.step();
+        store.put(put, &|_| true).expect("a plain put");
+        store.take_events();
+    }
+
+    fn view(&self, store: &Store) -> View {
+        let (alarms, cluster, auth) = Default::default();
+        View { kv: store.view(), index: Index(self.last), term: Term(1), alarms, cluster, auth }
     }
 
     /// Writes a checkpoint of a state with this many chunks of 1 MiB.
@@ -105,13 +138,19 @@ impl Member {
     /// Queues a checkpoint of a store.
     fn store(&mut self, store: &Store) {
         let empty = Arc::unwrap_or_clone(still(NodeId(0xa1), 0xc1, Boot::default()));
-        let state = Checkpoint { index: Index(1), term: Term(1), kv: store.view(), ..empty };
+        let state =
+            Checkpoint { index: Index(self.last), term: Term(1), kv: store.view(), ..empty };
         self.marks += 1;
         self.planner.store(Mark(self.marks), Arc::new(state));
     }
 
     fn size(&self) -> u64 {
         self.files.values().sum()
+    }
+
+    fn state_size(&self) -> u64 {
+        let states = self.files.iter().filter(|(file, _)| !matches!(file, File::Segment(_)));
+        states.map(|(_, len)| len).sum()
     }
 
     /// The size of the log segments in MiB.
@@ -172,7 +211,13 @@ fn a_checkpoint_that_cannot_fit_takes_no_room_and_makes_the_disk_full() {
     (0..32).for_each(|_| drop(store.put(&put, &|_| true)));
     member.store(&store);
     for (free, is_full, is_written) in [(30, false, false), (30, true, false), (40, true, true)] {
-        member.planner.review_space(Instant(0), FreeSpace::shared(free * MIB), 0, <_>::default());
+        let view = member.view(&store);
+        member.planner.review_space(
+            Instant(0),
+            FreeSpace::shared(free * MIB),
+            &view,
+            <_>::default(),
+        );
         member.settle();
         assert_eq!(member.planner.is_disk_full(), is_full);
         assert_eq!(member.files.contains_key(&File::State(1)), is_written);
@@ -201,10 +246,10 @@ fn thinned() -> (Member, Store) {
 
 #[test]
 fn a_compaction_frees_a_disk_that_has_no_room_for_a_copy_of_what_it_keeps() {
-    let (mut member, store) = thinned();
+    let (mut member, mut store) = thinned();
     let capacity = member.size() + 30 * MIB;
     for _ in 0..5_000 {
-        member.work(&store, FreeSpace::shared(capacity - member.size()));
+        member.work(&mut store, FreeSpace::shared(capacity - member.size()));
     }
     let size = member.size() / MIB;
     assert!(!member.planner.is_disk_full() && size < 90, "{size} MiB: {:?}", member.files);
@@ -212,7 +257,7 @@ fn a_compaction_frees_a_disk_that_has_no_room_for_a_copy_of_what_it_keeps() {
 
 #[test]
 fn rewrites_never_fill_the_disk_and_wait_for_a_view_that_keeps_their_old_files() {
-    let (mut member, store) = thinned();
+    let (mut member, mut store) = thinned();
     let (capacity, viewed) = (member.size() + 48 * MIB, member.files.clone());
     for has_view in [true, false] {
         for _ in 0..5_000 {
@@ -220,9 +265,138 @@ fn rewrites_never_fill_the_disk_and_wait_for_a_view_that_keeps_their_old_files()
             let kept = removed.filter(|(file, _)| has_view && matches!(file, File::State(_)));
             let kept = kept.map(|(_, len)| len).sum();
             let free = FreeSpace::shared(capacity - member.size() - kept);
-            member.work(&store, free.with_unlinked(kept));
+            member.work(&mut store, free.with_unlinked(kept));
             assert!(!member.planner.is_disk_full(), "{free:?}, and {kept} bytes are kept");
         }
         assert_eq!(member.size() > 90 * MIB, has_view, "{:?}", member.files);
     }
+}
+
+/// Files of a sixteenth of a server's, for tests that write a store many times.
+fn small_files() -> FileOptions {
+    let (segment_bytes, state_bytes) = (MIB / 4, 2 * MIB);
+    FileOptions { segment_bytes, state_bytes, checkpoints_kept: 5, ..FileOptions::default() }
+}
+
+fn sized_put(key: u64, bytes: u64) -> Put {
+    let key = Bytes::copy_from_slice(&key.to_be_bytes());
+    Put { key, value: vec![0; bytes as usize].into(), ..Put::default() }
+}
+
+fn compact(store: &mut Store) {
+    store.compact(store.revision()).expect("it is the newest");
+    while store.compact_step(1024) != Compaction::Idle {}
+}
+
+#[test]
+fn a_constant_store_is_overwritten_without_end_on_one_and_a_half_times_its_size() {
+    const STORE: u64 = 16 * MIB;
+    let disks: [fn(&Member) -> FreeSpace; 2] = [
+        |it| FreeSpace::separate(u64::MAX, STORE * 3 / 2 - it.state_size()),
+        |it| FreeSpace::shared(STORE * 3 / 2 + 2 * MIB - it.size()),
+    ];
+    for (value, is_random, disk) in [(4096, true, 0), (8192, true, 1), (8192, false, 0)] {
+        let (mut member, mut store) = (Member::with(small_files()), Store::new());
+        let (keys, mut rng) = (STORE / value, Rng::new(1));
+        for nth in 0..5 * keys {
+            let key = if is_random && nth >= keys { rng.next_u64() } else { nth } % keys;
+            member.put(&mut store, &sized_put(key, value), disks[disk]);
+            assert!(!member.planner.is_disk_full(), "put {nth} of {value}: {:?}", member.files);
+            if nth % (keys / 25) == 0 {
+                compact(&mut store);
+            }
+        }
+        let copies = member.stored_bytes / (5 * STORE);
+        assert!(copies < 8, "each value of {value} bytes is stored {copies} times");
+    }
+}
+
+#[test]
+fn a_disk_is_full_only_of_live_data_and_then_comes_to_rest() {
+    let (mut member, mut store) = (Member::with(small_files()), Store::new());
+    let free = |it: &Member| FreeSpace::shared(24 * MIB - it.size());
+    let mut rng = Rng::new(1);
+    while !member.planner.is_disk_full() {
+        member.put(&mut store, &sized_put(rng.next_u64() % 5000, 8192), free);
+        if member.last.is_multiple_of(50) {
+            compact(&mut store);
+        }
+    }
+    let live = store.view().usage().in_use.cast_unsigned();
+    assert!(live > 16 * MIB, "{live} bytes: {:?}", member.files);
+    let [before, after] = [(); 2].map(|()| {
+        (0..1000).for_each(|_| member.work(&mut store, free(&member)));
+        member.marks
+    });
+    assert_eq!(before, after, "checkpoints go on");
+}
+
+#[test]
+fn tiny_commits_get_a_checkpoint_when_their_pages_fill_the_disk() {
+    let (mut member, mut store) = (Member::with(small_files()), Store::new());
+    for nth in 0..3000 {
+        member.put(&mut store, &sized_put(nth, 1), |it| FreeSpace::shared(3 * MIB - it.size()));
+        assert!(!member.planner.is_disk_full(), "put {nth}: {:?}", member.files);
+    }
+}
+
+#[test]
+fn writes_wait_for_removed_files_and_are_refused_if_a_view_keeps_those() {
+    let (mut member, mut store) = (Member::new(), Store::new());
+    for (steps, holds, is_full) in [(1, true, false), (200, true, false), (300, false, true)] {
+        (0..steps)
+            .for_each(|_| member.work(&mut store, FreeSpace::shared(MIB).with_unlinked(32 * MIB)));
+        assert_eq!(
+            (member.planner.holds_writes(), member.planner.is_disk_full()),
+            (holds, is_full)
+        );
+    }
+}
+
+#[test]
+fn older_checkpoints_without_a_limit_on_their_number_do_not_outgrow_the_newest() {
+    let mut member = Member::with(FileOptions { checkpoints_kept: 0, ..small_files() });
+    let mut store = Store::new();
+    for _ in 0..40 {
+        for key in 0..128 {
+            member.put(&mut store, &sized_put(key, 8192), |_| FreeSpace::shared(u64::MAX));
+        }
+        compact(&mut store);
+        member.store(&store);
+        member.settle();
+        assert!(member.state_size() < 10 * MIB, "{:?}", member.files);
+    }
+}
+
+#[test]
+fn a_member_that_vacates_the_disk_keeps_only_two_short_segments() {
+    let mut member = Member::new();
+    for nth in 1..=2 {
+        member.write(60);
+        member.checkpoint(nth * 60);
+    }
+    assert!(member.log_size() > 120, "{:?}", member.files);
+    member.planner.vacate();
+    while member.step() {
+        member.planner.vacate();
+    }
+    assert_eq!(member.log_size(), 12);
+}
+
+#[test]
+fn long_segments_give_way_when_other_files_take_the_room() {
+    let (mut member, mut store) = (Member::new(), Store::new());
+    for nth in 1..=2 {
+        member.write(60);
+        member.checkpoint(nth * 60);
+    }
+    member.store(&store);
+    member.settle();
+    let capacity = member.size() + 9 * MIB;
+    assert!(member.log_size() >= 128, "{:?}", member.files);
+    for _ in 0..200 {
+        member.work(&mut store, FreeSpace::shared(capacity - member.size()));
+        assert!(!member.planner.is_disk_full(), "{:?}", member.files);
+    }
+    assert!(member.log_size() <= 12, "{:?}", member.files);
 }

@@ -294,8 +294,8 @@ fn review_space(
         return false;
     }
     let free = FreeSpace::shared(members[at].device.free_bytes());
-    let store_bytes = life.node.view().kv.database_usage().in_use.cast_unsigned();
-    let mut inputs = life.planner.review_space(clock, free, store_bytes, RollbackClaim::default());
+    let mut inputs =
+        life.planner.review_space(clock, free, &life.node.view(), RollbackClaim::default());
     life.planner_has_input = true;
     if inputs.iter().any(|input| matches!(input, Input::DiskFull)) {
         env.count_reached(CoveragePoint::DiskFull);

@@ -78,7 +78,7 @@ const MEMBER: &[Flag] = &[
         "URLs for the JSON gateway and the HTTP endpoints only; --listen-client-urls then serve \
          gRPC only.",
     ),
-    count("max-snapshots", "5", "Older checkpoints that stay on disk; 0 keeps all."),
+    count("max-snapshots", "5", "Older checkpoints that stay on disk; 0 limits only their size."),
     count("max-wals", "5", "Maximum number of older WAL files to keep; 0 keeps all."),
     switch("memory-mlock", "false", "Keeps the server's memory from being swapped out."),
     integer(

@@ -1,10 +1,13 @@
-//! A start on a disk that other files have filled.
+//! A disk that other files have filled, and one that has little more room than the store takes.
 
 use crate::{assert_has_key, launch, with_a_key};
+use keel_core::rng::Rng;
+use keel_testing::calls::{ask, sized_put_request};
 use keel_testing::disks::small_disk;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::server::{Server, Signal};
-use keel_testing::{assert_contains, block_on, commit_methods, in_parallel};
+use keel_testing::{assert_contains, block_on, commit_methods, in_parallel, runtimes};
+use keel_wire::messages::pb::etcdserverpb as pb;
 
 async fn start_unhealthy(server: &mut Server) {
     server.respawn().wait_for_page("/health", "the disk is full").await;
@@ -38,5 +41,31 @@ fn a_member_serves_reads_and_snapshots_on_a_full_disk_and_writes_once_there_is_s
             server.restart().await;
             assert_eq!(server.ctl().ok("get new"), "new\ndata\n");
         });
+    });
+}
+
+#[test]
+fn a_store_of_40_mb_is_overwritten_on_a_disk_of_80_without_a_refusal() {
+    const KEYS: u64 = 400;
+    let dir = temp_dir();
+    let Some(disk) = small_disk(&dir.path().join("data"), 80 << 20) else { return };
+    let logs = format!("--wal-dir={}", dir.path().join("logs").display());
+    let launch = launch(dir.path(), runtimes()[0]).with_flags(&[&logs]);
+    block_on(async {
+        let mut server = with_a_key(launch.wrapped_in(&disk.enter())).await;
+        let mut rng = Rng::new(1);
+        for nth in 0..3 * KEYS {
+            let key = if nth < KEYS { nth } else { rng.next_u64() % KEYS };
+            let put = ask(server.endpoint(), &sized_put_request(&key.to_string(), 100_000)).await;
+            if nth % 20 == 0 {
+                let revision = put.header.expect("a response has a header").revision;
+                ask(server.endpoint(), &pb::CompactionRequest { revision, physical: true }).await;
+            }
+            if nth == 2 * KEYS {
+                server.kill();
+                server.revive().await;
+            }
+        }
+        assert_has_key(&server);
     });
 }

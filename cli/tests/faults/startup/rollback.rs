@@ -1,12 +1,12 @@
 //! Rollback mode at a clean stop, and on a disk that fills up.
 
 use crate::{assert_has_key, launch, with_a_key};
-use keel_testing::calls::{call, put, put_request, retry};
+use keel_testing::calls::{ask, call_within, put, put_request};
 use keel_testing::disks::small_disk;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::server::Server;
 use keel_testing::tool::etcdutl;
-use keel_testing::wait::until;
+use keel_testing::wait::{TIMEOUT, until};
 use keel_testing::{block_on, runtimes};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use std::fs;
@@ -51,7 +51,7 @@ fn a_growing_store_suspends_rollback_then_refuses_puts_and_a_compaction_ends_bot
         let mut server = in_rollback(dir.path(), runtimes()[0], disk.enter()).await;
         let large = put_request("large", &"v".repeat(500_000));
         let mut count = 0;
-        while call(server.endpoint(), &large).await.is_ok() {
+        while call_within(TIMEOUT, server.endpoint(), &large).await.is_ok() {
             count += 1;
             assert!(count < 200, "the disk is smaller");
         }
@@ -74,14 +74,14 @@ fn a_stop_without_room_for_a_second_database_replaces_the_first() {
         let (data, large) =
             (disk.path_from_outside(), put_request("large", &"v".repeat(1_000_000)));
         for _ in 0..64 {
-            retry(server.endpoint(), &large).await;
+            ask(server.endpoint(), &large).await;
         }
         server.stop();
         server.revive().await;
         let revision = put(server.endpoint(), "key", "value").await;
         let other = fs::File::create(data.join("other")).expect("the file can be created");
         let about = statvfs(&data).expect("the disk is mounted");
-        // The disk budget reserves about 50 MiB of this.
+        // The disk budget reserves up to 50 MiB of this.
         let excess = about.f_bavail * about.f_frsize - (80 << 20);
         fallocate(other, FallocateFlags::empty(), 0, excess).expect("it fits");
         server.stop();

@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
+const DISK_FULL: &str = "the disk is full";
 const VALUE_BYTES: usize = 10_000;
 const CLIENTS: usize = 20;
 /// How often the store is compacted while each key is written once.
@@ -159,7 +160,7 @@ impl Trial {
         let begun = Instant::now();
         self.member().stop_patiently();
         let log = self.member().log();
-        for warning in ["database is stale", "rollback is suspended"] {
+        for warning in ["database is stale", "rollback is suspended", DISK_FULL] {
             assert!(!log.contains(warning), "{log}");
         }
         let suspensions = log.matches("suspended rollback").count();
@@ -175,6 +176,7 @@ impl Trial {
             let clients = join_all((0..CLIENTS).map(|client| put_all(&addr, share(client))));
             let retried = futures_lite::future::or(clients, async { self.sample().await }).await;
             self.peak.retried_puts += retried.iter().sum::<usize>();
+            assert_refused_nothing(&self.cluster.members[member]);
             self.puts = round.end;
             let revision = self.puts.try_into().expect("the count fits a revision");
             let request = pb::CompactionRequest { revision, physical: false };
@@ -194,7 +196,15 @@ impl Trial {
     }
 }
 
-/// Returns how many puts needed another attempt.
+/// A full member sends its clients on, and one that holds writes back for too long answers `ResourceExhausted`.
+fn assert_refused_nothing(member: &Server) {
+    let (metrics, log) = (member.page("/metrics"), member.log());
+    let is_refusal = |line: &&str| line.contains("ResourceExhausted") && !line.ends_with(" 0");
+    assert_eq!(metrics.lines().find(is_refusal), None);
+    assert!(!log.contains(DISK_FULL), "{log}");
+}
+
+/// Returns how many puts needed another attempt, as after an election. A refusal fails the round.
 async fn put_all(addr: &str, keys: impl Iterator<Item = usize>) -> usize {
     let (value, mut retried) = ("v".repeat(VALUE_BYTES), 0);
     let mut conn = Conn::connect(addr).await.expect("the server accepts connections");

@@ -131,6 +131,37 @@ fn no_etcd_executes_a_transaction_that_was_refused_for_its_range() {
 }
 
 #[test]
+fn the_files_that_a_stop_names_can_be_deleted_under_etcd() {
+    with_peers(async |etcd| {
+        for logs in ["data/member/log", "apart"] {
+            let dir = temp_dir();
+            let logs = dir.path().join(logs);
+            let apart = format!("--wal-dir={}", logs.display());
+            let flags: &[&str] = if logs.ends_with("apart") { &[&apart] } else { &[] };
+            let open = [flags, &["--way-back=3.7", "--log-level=warn"]].concat();
+            let mut member = start("member", &ours(), dir.path(), &open).await;
+            write(&member, 3).await;
+            member.stop();
+            let state = member.data_dir().join("member/state");
+            let named =
+                format!("'{}' '{1}'/*.segment '{1}'/keel.id", state.display(), logs.display());
+            assert_contains(&member.log(), &named);
+
+            replace(&mut member, &etcd.etcd, flags).await;
+            files::remove_dir_all(state);
+            files::remove_file(logs.join("keel.id"));
+            let paths = files::list(&logs).into_iter();
+            paths
+                .filter(|it| it.extension() == Some("segment".as_ref()))
+                .for_each(files::remove_file);
+            let written = write(&member, 3).await;
+            replace(&mut member, &ours(), flags).await;
+            assert_eq!(hash(member.endpoint()).await, written);
+        }
+    });
+}
+
+#[test]
 fn salvage_has_what_etcd_has_written() {
     with_peers(async |etcd| {
         let dir = temp_dir();

@@ -16,8 +16,8 @@ pub struct FileOptions {
     /// The number of newest log segments to keep after a checkpoint has made them obsolete: etcd's
     /// `--max-wals`. Zero keeps all.
     pub segments_kept: usize,
-    /// The number of newest checkpoints that stay readable: etcd's `--max-snapshots`. Zero keeps
-    /// all.
+    /// The number of newest checkpoints that stay readable: etcd's `--max-snapshots`. Zero limits
+    /// only their size.
     pub checkpoints_kept: usize,
     /// The maximum size of a state file in bytes. A file for a larger chunk is larger. A new file
     /// is as long as the data of all state files together, but at least a 32nd of this.

@@ -2,21 +2,30 @@
 //!
 //! Once a driver reports the free space, new files shrink with it, and work that does not fit waits. A planner
 //! that gets no reports, as in a tool, plans everything, and a full disk fails its operation.
+//!
+//! When the room runs out, writes wait while space is being [freed](super::reclaim). The disk is full only if
+//! none is.
 
 use super::layout::FileOptions;
 use super::{BulkJob, Planner};
 use crate::input::Input;
+use crate::raft::Extension;
 use crate::storage::disk::{DiskOp, File};
-use crate::storage::disk_budget::SpacePriority::{Data, Essential, Optional};
+use crate::storage::disk_budget::SpacePriority::{Data, Essential, Optional, Rollback};
 use crate::storage::disk_budget::{Demand, DiskBudget, FreeSpace};
 use crate::storage::spill::SpillBatch;
-use crate::types::{Instant, Mark};
+use crate::types::{Instant, Mark, NodeId};
+use crate::view::View;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 /// How long a measurement counts, unless the member itself creates or removes a file.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
-/// The pause after repeated failures to allocate, and between defragmentations.
+/// The same while writes wait for room.
+const MEASURE_INTERVAL_WAITING: Duration = Duration::from_millis(10);
+/// How long writes wait for room. They get their refusal, and the cluster another leader, before they time out.
+const WAIT_MAX: Duration = Duration::from_secs(4);
+/// The pause after repeated failures to allocate.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// A disk counts as full for at least so long, since each change moves clients and leadership.
 const FULL_MIN: Duration = Duration::from_secs(1);
@@ -37,6 +46,8 @@ pub(super) struct SpaceLedger {
     /// The last measurement, less what was allocated since.
     free: Option<FreeSpace>,
     measure_at: Instant,
+    /// The bytes of entries after which it is repeated earlier, so that fast writers do not outrun it.
+    measure_after_bytes: u64,
     /// A quota fails allocations while the file system reports room. Until then the failure counts instead.
     distrusts_until: Instant,
     /// Whether the last allocation has failed.
@@ -50,10 +61,14 @@ pub(super) struct SpaceLedger {
     pub(super) storing: u64,
     /// The checkpoint of a received snapshot, until it is durable.
     pub(super) installing: Option<Mark>,
-    store_bytes: u64,
-    /// The least dead bytes since the last defragmentation: another would not free those.
-    garbage_floor: u64,
-    defragment_at: Instant,
+    /// The size of the store when the last checkpoint began.
+    pub(super) checkpointed: u64,
+    /// The most that a rewrite has to copy before it frees a file.
+    rewrite_bytes: u64,
+    /// Whether writes wait for room.
+    holds_writes: bool,
+    /// When they stop waiting at the latest.
+    waits_until: Option<Instant>,
     /// The plans in flight that allocate.
     allocating: Vec<(u64, Vec<DiskOp>)>,
     /// Plans whose allocation has failed.
@@ -62,8 +77,16 @@ pub(super) struct SpaceLedger {
 }
 
 impl SpaceLedger {
-    pub(super) fn new(options: FileOptions) -> SpaceLedger {
-        SpaceLedger { options, ..SpaceLedger::default() }
+    pub(super) fn new(options: FileOptions, checkpointed: u64) -> SpaceLedger {
+        SpaceLedger { options, checkpointed, ..SpaceLedger::default() }
+    }
+
+    pub(super) fn count_logged(&mut self, bytes: u64) {
+        self.logged += bytes;
+        self.measure_after_bytes = self.measure_after_bytes.saturating_sub(bytes);
+        if self.measure_after_bytes == 0 {
+            self.measure_at = Instant(0);
+        }
     }
 
     pub(super) fn is_measured(&self) -> bool {
@@ -82,6 +105,10 @@ impl SpaceLedger {
     pub(super) fn end_plan(&mut self, id: u64) -> Option<Vec<DiskOp>> {
         let at = self.allocating.iter().position(|(plan, _)| *plan == id)?;
         Some(self.allocating.swap_remove(at).1)
+    }
+
+    fn unlinked(&self) -> u64 {
+        self.free.map_or(0, |free| free.unlinked)
     }
 
     fn unstored(&self) -> u64 {
@@ -103,32 +130,107 @@ impl Planner {
         self.space.measure_at = Instant(0);
     }
 
-    /// Takes the free space and the bytes that the store has in use. Returns the inputs for the node.
+    /// Takes the free space and the applied state. Returns the inputs for the node.
     pub fn review_space(
         &mut self,
         now: Instant,
         free: FreeSpace,
-        store_bytes: u64,
+        view: &View,
         rollback: RollbackClaim,
     ) -> Vec<Input> {
-        let free = if now < self.space.distrusts_until { FreeSpace::shared(0) } else { free };
-        (self.space.free, self.space.store_bytes) = (Some(free), store_bytes);
-        self.space.measure_at = now.after(MEASURE_INTERVAL);
+        let (was_full, held_writes) = (self.is_disk_full, self.space.holds_writes);
+        // A start has only estimated what it needs.
+        self.is_disk_full &= self.space.is_measured();
+        self.measure(now, free, view);
+        let garbage = self.garbage(&view.kv);
+        let wanted = rollback.wanted.and(Demand::state(garbage.total()));
+        self.space.is_short = !self.budget().fits(Optional, wanted);
+        if self.space.is_short {
+            self.shed();
+        }
+        // Segments that were made while there was room are mostly empty, or covered.
+        if self.budget().log_room(Rollback) == 0 {
+            self.log.defragment();
+        }
+        self.share_room();
+        let request = self.reclaim(view, garbage);
+        let is_node_freeing = request.is_some() || view.kv.unfinished_compaction().is_some();
+        self.review_writes(now, is_node_freeing, rollback);
+        self.schedule_review(now);
+
+        let mut inputs = Vec::new();
+        if self.is_disk_full != was_full {
+            inputs.push(if was_full { Input::DiskFreed } else { Input::DiskFull });
+        }
+        if self.space.holds_writes != held_writes {
+            let message = Extension::AwaitsRoom(self.space.holds_writes).encode();
+            inputs.push(Input::Peer { from: NodeId::NONE, message });
+        }
+        let has_filled = self.is_disk_full && !was_full;
+        inputs.extend(self.reclaim_rest(&view.kv).filter(|_| has_filled).or(request));
+        inputs
+    }
+
+    fn measure(&mut self, now: Instant, free: FreeSpace, view: &View) {
+        let (space, store_bytes) = (&mut self.space, view.kv.database_usage().in_use);
+        space.free = Some(if now < space.distrusts_until { FreeSpace::shared(0) } else { free });
+        space.rewrite_bytes = self.files.rewrite_bytes_max(store_bytes.cast_unsigned());
         // A deletion's tombstones are far larger than its entry.
-        self.space.storing = self.space.storing.max(self.files.unwritten_bytes());
-        let (budget, was_full) = (self.budget(), self.is_disk_full);
-        self.space.is_short = !budget.fits(Optional, rollback.wanted);
-        self.shed();
-        self.is_disk_full = match was_full {
-            true => now < self.space.full_until || !budget.fits(Data, budget.margin()),
-            false => !budget.fits(Data, Demand::NONE) && !rollback.can_yield && !self.is_removing(),
-        };
-        if !was_full {
+        space.storing = space.storing.max(self.files.unwritten_bytes());
+    }
+
+    /// Decides whether writes pass, wait or are refused.
+    fn review_writes(&mut self, now: Instant, is_node_freeing: bool, rollback: RollbackClaim) {
+        let budget = self.budget();
+        let [is_tight, is_exhausted] = [Rollback, Data].map(|it| !budget.fits(it, Demand::NONE));
+        let is_freeing = is_node_freeing || self.is_freeing() || is_exhausted && rollback.can_yield;
+        let may_wait = is_tight && is_freeing && !self.is_disk_full;
+        let space = &mut self.space;
+        space.waits_until = may_wait.then(|| space.waits_until.unwrap_or(now.after(WAIT_MAX)));
+        space.holds_writes = space.waits_until.is_some_and(|at| now < at);
+        let is_last_resort = is_exhausted && !space.holds_writes && !rollback.can_yield;
+        if is_last_resort || self.is_disk_full {
+            self.removals.extend(self.log.shed_unarchived());
+        }
+        if self.is_disk_full {
+            self.is_disk_full = now < self.space.full_until || is_tight;
+        } else {
+            self.is_disk_full = is_last_resort && !self.is_removing();
             self.space.full_until = now.after(FULL_MIN);
         }
-        let state = if self.is_disk_full { Input::DiskFull } else { Input::DiskFreed };
-        let changed = (self.is_disk_full != was_full).then_some(state);
-        changed.into_iter().chain(self.reclaim(now)).collect()
+    }
+
+    /// Whether work on the files is under way after which there may be more room.
+    fn is_freeing(&self) -> bool {
+        let is_stuck = self.files.is_starved() || self.space.postponed_state.is_some();
+        self.is_removing()
+            || self.log.is_changing_segment()
+            || self.space.unlinked() > 0
+            || !(self.files.is_idle() || is_stuck)
+    }
+
+    fn schedule_review(&mut self, now: Instant) {
+        let (room, space) = (self.budget().state_room(Rollback), &mut self.space);
+        let interval = if space.holds_writes { MEASURE_INTERVAL_WAITING } else { MEASURE_INTERVAL };
+        space.measure_at = now.after(interval);
+        // An entry takes room twice: in the log and in its checkpoint.
+        space.measure_after_bytes = room.max(self.files.file_bytes_min()) / 2;
+    }
+
+    /// Whether writes wait for space that is being freed.
+    #[must_use]
+    pub fn holds_writes(&self) -> bool {
+        self.space.holds_writes
+    }
+
+    /// Gives up what the next start does not need, since etcd may take over the disk. The driver repeats this
+    /// until no plan follows.
+    pub fn vacate(&mut self) {
+        self.removals.extend(self.files.shed());
+        if self.space.options.segments_kept > 0 {
+            self.log.defragment();
+            self.removals.extend(self.log.shed());
+        }
     }
 
     /// Whether a spill leaves room for the checkpoint that releases it.
@@ -174,9 +276,11 @@ impl Planner {
         let free = self.space.free.unwrap_or(FreeSpace::shared(u64::MAX));
         // Freeing a state file may take a copy of its live part first. That reserve is not needed again before the
         // file's space is back.
-        let rewrite = self.space.store_bytes.min(self.space.options.state_bytes);
-        let rewrite = rewrite.saturating_sub(self.files.allocated_by_rewrite() + free.unlinked);
-        let reserve = rewrite + self.space.unstored() + self.receptions.room_for(&[]);
+        let taken = self.files.copied_by_rewrite() + free.unlinked;
+        let appended = self.space.rewrite_bytes.saturating_sub(taken) + self.space.unstored();
+        let allocated =
+            if self.space.postponed_state.is_some() { 0 } else { self.files.room_in_open_file() };
+        let reserve = appended.saturating_sub(allocated) + self.receptions.room_for(&[]);
         self.budget_of(free).reserving(Demand::state(reserve))
     }
 
@@ -203,41 +307,20 @@ impl Planner {
         self.staged().is_none() && self.log_flights.is_empty() && self.space.postponed_log.is_none()
     }
 
-    /// Removes older checkpoints and the log that the newest covers, if the disk is short.
+    /// Removes older checkpoints and the log that the newest covers.
     pub(super) fn shed(&mut self) {
-        if self.space.is_short {
-            self.removals.extend(self.files.shed());
-            self.removals.extend(self.log.shed(self.is_disk_full));
-        }
-    }
-
-    /// Asks for a checkpoint, if that frees enough: of dead versions, or of the log.
-    fn reclaim(&mut self, now: Instant) -> Option<Input> {
-        self.share_room();
-        let (budget, space) = (self.budget(), &mut self.space);
-        let stored = self.files.written_bytes() + space.unstored();
-        let garbage = stored.saturating_sub(space.store_bytes);
-        space.garbage_floor = space.garbage_floor.min(garbage);
-        if !space.is_short {
-            return None;
-        }
-        let little = space.options.state_bytes / 32;
-        let much = if self.is_disk_full { little } else { (space.store_bytes / 2).max(8 * little) };
-        if garbage - space.garbage_floor >= much && now >= space.defragment_at {
-            (space.garbage_floor, space.defragment_at) = (garbage, now.after(RETRY_INTERVAL));
-            return Some(Input::ReclaimDisk { defragments: true });
-        }
-        let room = budget.log_room(Data).min(budget.state_room(Data));
-        let is_due = space.logged >= (room / 4).max(little) || self.files.can_resume_rewrites();
-        (is_due && self.files.is_idle()).then_some(Input::ReclaimDisk { defragments: false })
+        self.removals.extend(self.files.shed());
+        self.removals.extend(self.log.shed());
     }
 
     /// Tells the log and the state files how much they may allocate.
     pub(super) fn share_room(&mut self) {
         let budget = self.budget();
         self.log.set_room(budget.log_room(Essential));
-        let unlinked = self.space.free.map_or(0, |free| free.unlinked);
-        self.files.set_room(budget.state_room(Essential), self.space.is_short, unlinked);
+        // A rewritten file stays on the disk while a view maps it: that of the checkpoint which it was copied
+        // from, or that of a slow backup. More rewrites would then only take room.
+        let is_reserve_taken = self.space.unlinked() > self.space.rewrite_bytes / 2;
+        self.files.set_room(budget.state_room(Essential), self.space.is_short && is_reserve_taken);
     }
 
     pub(super) fn poll_log(&mut self) -> Option<Vec<DiskOp>> {
@@ -264,7 +347,7 @@ impl Planner {
         if !self.is_disk_full || !self.files.is_defragmentation_starved() {
             return None;
         }
-        self.log.give_up_spare(self.space.unstored().min(self.space.store_bytes))
+        self.log.give_up_spare(self.space.unstored().min(self.space.checkpointed))
     }
 
     fn has_room_for_ops(&self, ops: &[DiskOp]) -> bool {

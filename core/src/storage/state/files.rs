@@ -5,6 +5,7 @@
 //! and writes the same image. A file is removed once a manifest without it is durable. The search
 //! for changes is done in steps, since the history may have millions of chunks.
 
+mod rewrites;
 mod space;
 
 use super::frame::{Frame, FrameKind};
@@ -17,7 +18,6 @@ use super::usage::SpaceUsage;
 use crate::limits::{PAGE, SECTOR};
 use crate::mvcc::{Chunk, DamagedChunk};
 use crate::storage::disk::{Damage, DiskOp, File};
-use crate::storage::disk_budget::FILES_PER_ROOM;
 use crate::storage::planner::layout::{FileOptions, Placed};
 use crate::storage::wal::{StoredState, round_up, zeros};
 use crate::types::{Index, Instant, Mark};
@@ -67,8 +67,7 @@ struct FileJob {
     search: ChunkSearch,
     /// Frames that were found and not encoded yet.
     todo: VecDeque<Frame>,
-    /// For a rewrite: the files to rewrite after this one.
-    files_to_rewrite: Option<Vec<u64>>,
+    is_rewrite: bool,
     placed: Vec<Placed>,
     /// Whether the frame that lists the files was appended, if one is needed.
     listed: bool,
@@ -76,8 +75,8 @@ struct FileJob {
     replaces_lineage: bool,
     /// The bytes that it has yet to append, at least.
     unwritten: u64,
-    /// The size of the files that it has created.
-    allocated: u64,
+    /// The bytes that it has appended.
+    appended: u64,
 }
 
 /// The kind of the plan in flight.
@@ -114,8 +113,10 @@ pub(crate) struct StateFiles {
     defragments: bool,
     /// The last defragmentation rewrites the files below this number.
     defragment_before: u64,
-    /// The last checkpoint, and the files to rewrite after it.
-    finished: Option<(StagedCheckpoint, Vec<u64>)>,
+    /// The last checkpoint, while rewrites copy from it.
+    finished: Option<StagedCheckpoint>,
+    /// They take only the files below this number, and so come to an end.
+    rewrite_before: u64,
     job: Option<FileJob>,
     flight: Option<JobInFlight>,
     /// Files without live data, and their lengths. They are removed unless an older retained
@@ -147,6 +148,7 @@ impl StateFiles {
             defragments: false,
             defragment_before: 0,
             finished: None,
+            rewrite_before: 0,
             job: None,
             flight: None,
             dropped: Vec::new(),
@@ -234,23 +236,13 @@ impl StateFiles {
         if let Some(of) = self.staged.take() {
             let replaced = of.image.lineage != self.lineage && !mutant!(OldLineageStays);
             self.lineage = of.image.lineage;
-            self.room.begin_checkpoint();
             let replaced = !self.take_over_received() && replaced;
-            let defers = self.defers_thinning(&of.chunks);
-            self.start_job(of, ChunkSearch::for_changes(replaced, defers), None);
+            self.start_job(of, ChunkSearch::for_changes(replaced));
             return Some(());
         }
-        let (of, mut victims) = self.finished.take()?;
-        let victim = loop {
-            let victim = victims.pop()?;
-            if self.usage.files.contains_key(&victim) {
-                break victim;
-            }
-        };
-        if !self.admit_rewrite(victim) {
-            return None;
-        }
-        self.start_job(of, ChunkSearch::rewriting(victim, &self.usage), Some(victims));
+        let (of, victim) = (self.finished.take()?, self.next_victim()?);
+        self.open.take_if(|open| open.number == victim);
+        self.start_job(of, ChunkSearch::rewriting(victim, &self.usage));
         Some(())
     }
 
@@ -272,19 +264,19 @@ impl StateFiles {
         is_taken
     }
 
-    fn start_job(&mut self, of: StagedCheckpoint, search: ChunkSearch, victims: Option<Vec<u64>>) {
+    fn start_job(&mut self, of: StagedCheckpoint, search: ChunkSearch) {
         self.open.take_if(|open| self.usage.is_damaged(open.number));
         let (todo, placed) = (removals_in_damaged_files(&self.usage), Vec::new());
         self.job = Some(FileJob {
             unwritten: self.new_bytes(&of.chunks),
             source_checkpoint: of,
             replaces_lineage: matches!(search, ChunkSearch::Changes { replaced: true, .. }),
+            is_rewrite: matches!(search, ChunkSearch::Rewriting { .. }),
             search,
             todo,
-            files_to_rewrite: victims,
             placed,
             listed: false,
-            allocated: 0,
+            appended: 0,
         });
     }
 
@@ -330,6 +322,7 @@ impl StateFiles {
                     let placed = self.append_frame(&frame);
                     let job = self.job.as_mut().expect("frames belong to a job");
                     job.unwritten = job.unwritten.saturating_sub(frame.bytes());
+                    job.appended += frame.bytes();
                     job.placed.extend((frame.kind == FrameKind::Chunk).then_some(placed));
                 }
                 Some(open) if open.pending_bytes > 0 => return Some(self.write_all_pending()),
@@ -460,7 +453,7 @@ impl StateFiles {
     }
 
     /// The minimum length of a file.
-    fn file_bytes_min(&self) -> u64 {
+    pub(crate) fn file_bytes_min(&self) -> u64 {
         round_up(self.options.state_bytes / 32, PAGE)
     }
 
@@ -469,16 +462,10 @@ impl StateFiles {
         let number = self.next_file;
         self.next_file += 1;
         let head = Frame::head(number, self.options.cluster, self.options.node.0);
-        let needed = round_up(needed + head.bytes(), PAGE);
-        // An eighth more than the live data, so that a complete rewrite fits into one file.
-        let live = (self.usage.live() * 9 / 8).min(self.room.bytes / FILES_PER_ROOM);
-        let len = round_up(live.min(self.options.state_bytes), PAGE);
-        let len =
-            len.max(self.file_bytes_min()).min(round_up(self.room.bytes / 2, PAGE)).max(needed);
+        let len = self.next_file_bytes(round_up(needed + head.bytes(), PAGE));
         let pending = VecDeque::new();
         self.open = Some(OpenFile { number, len, written: 0, pending, pending_bytes: 0 });
         self.usage.files.entry(number).or_default().len = len;
-        self.job.iter_mut().for_each(|job| job.allocated += len);
         self.append_frame(&head);
         self.flight = Some(JobInFlight::Append);
         let file = File::State(number);
@@ -548,15 +535,6 @@ impl StateFiles {
         ops
     }
 
-    /// The files to rewrite after a checkpoint. If the open file is among them, it is closed, and
-    /// the next write creates another one.
-    fn choose_files_to_rewrite(&mut self) -> Vec<u64> {
-        let (before, shortest) = (self.defragment_before, self.file_bytes_min());
-        let ledger = &self.usage;
-        self.open.take_if(|open| ledger.has_to_be_rewritten(open.number, before, shortest));
-        ledger.files_to_rewrite(self.open.as_ref().map(|open| open.number), before, shortest)
-    }
-
     /// Drops the oldest retained checkpoints while the files that only older checkpoints use take
     /// more space than those of the newest.
     fn drop_older_checkpoints(&mut self) {
@@ -576,12 +554,14 @@ impl StateFiles {
         let job = self.job.take().expect("a manifest ends a job");
         let (mark, index) = (job.source_checkpoint.mark, job.source_checkpoint.image.index);
         let defragments = job.source_checkpoint.defragments;
-        if defragments && job.files_to_rewrite.is_none() {
+        if defragments && !job.is_rewrite {
             self.defragment_before = self.next_file;
         }
         if self.staged.is_none() {
-            let victims = job.files_to_rewrite.unwrap_or_else(|| self.choose_files_to_rewrite());
-            self.finished = (!victims.is_empty()).then_some((job.source_checkpoint, victims));
+            if !job.is_rewrite {
+                self.begin_rewrites();
+            }
+            self.finished = self.next_victim().and(Some(job.source_checkpoint));
         }
         self.retained.add(index, self.usage.files.keys().copied().collect());
         self.drop_older_checkpoints();

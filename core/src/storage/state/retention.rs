@@ -68,10 +68,9 @@ impl RetainedCheckpoints {
         self.retained_checkpoints.iter().rev().nth(1).map(|stays| stays.index)
     }
 
-    /// Drops the oldest checkpoint, unless it is the only one or all are retained. Returns whether
-    /// one was dropped.
+    /// Drops the oldest checkpoint, unless it is the only one. Returns whether one was dropped.
     pub(super) fn drop_oldest(&mut self) -> bool {
-        let may = self.most > 0 && self.retained_checkpoints.len() > 1;
+        let may = self.retained_checkpoints.len() > 1;
         if may {
             self.retained_checkpoints.remove(0);
         }

@@ -1,9 +1,9 @@
 //! Finds the frames that a checkpoint or a rewrite must append. The search is done in steps,
 //! because the history may have millions of chunks and the event loop has other work.
 //!
-//! A compaction may thin every chunk, and no file is free before the checkpoint with all of them is durable. So on a
-//! disk without room for that, thinned chunks are *deferred*: they stay as they are in their files, and the checkpoint
-//! lists what they have lost as dead. Rewrites thin them, and each frees its file.
+//! A compaction may thin every chunk, and a checkpoint that wrote them all would need room for a second store. So
+//! thinned chunks are *deferred*: they stay as they are in their files, and the checkpoint lists what they have lost
+//! as dead. Rewrites thin them, and each frees its file.
 
 use super::frame::{Frame, FrameKind, encode_numbers, frame_bytes};
 use super::image::{CheckpointImage, Chunks};
@@ -34,8 +34,8 @@ pub(super) enum ChunkSearch {
         replaced: bool,
         /// Chunks in the files that the image does not contain.
         gone: Vec<u64>,
-        /// The number and the version of each deferred chunk; `None` if thinned chunks are written.
-        deferred: Option<Vec<u64>>,
+        /// The number and the version of each deferred chunk.
+        deferred: Vec<u64>,
     },
     /// Find the live parts of a file: these chunks, and the other frames.
     Rewriting { file: u64, chunks: VecDeque<u64> },
@@ -45,13 +45,8 @@ pub(super) enum ChunkSearch {
 
 impl ChunkSearch {
     /// A search for changes. If the state was `replaced`, everything is new.
-    pub(super) fn for_changes(replaced: bool, defers: bool) -> ChunkSearch {
-        ChunkSearch::Changes {
-            next: 0,
-            replaced,
-            gone: Vec::new(),
-            deferred: defers.then(Vec::new),
-        }
+    pub(super) fn for_changes(replaced: bool) -> ChunkSearch {
+        ChunkSearch::Changes { next: 0, replaced, gone: Vec::new(), deferred: Vec::new() }
     }
 
     /// A search for the live parts of a file.
@@ -102,9 +97,13 @@ impl ChunkSearch {
                 *next = number + 1;
                 let stored = ledger.chunk_position(number);
                 let stored = stored.filter(|it| !*replaced && !ledger.is_damaged(it.file));
-                match (stored, deferred) {
-                    (Some(it), _) if it.version == version || mutant!(ThinnedChunkStays) => None,
-                    (Some(_), Some(deferred)) => {
+                match stored {
+                    Some(it) if it.version == version || mutant!(ThinnedChunkStays) => None,
+                    // The versions of listed chunks are opaque.
+                    Some(it)
+                        if matches!(chunks, Chunks::FromView(_))
+                            && version & !it.live_version == 0 =>
+                    {
                         deferred.extend([number, version]);
                         return Some(count_thinned(number, version, chunks, ledger));
                     }
@@ -135,8 +134,7 @@ impl ChunkSearch {
         match self {
             ChunkSearch::Changes { gone, deferred, .. } => {
                 // A version has a bit for each record that is left, as the entries of that list have.
-                if let Some(deferred) = deferred.as_ref().filter(|_| !mutant!(DeferredRecordsLive))
-                {
+                if !mutant!(DeferredRecordsLive) {
                     image.dead = [&image.dead[..], &encode_numbers(deferred)].concat().into();
                 }
                 push_removed_chunks(todo, gone);

@@ -5,18 +5,14 @@
 
 use super::frame::{Frame, FrameKind, decode_numbers};
 use super::manifest::ListedFile;
+use crate::limits::PAGE;
+use crate::storage::disk_budget::worth_freeing;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// The size that counts for the number of a removed chunk.
 const NUMBER_BYTES: u64 = 8;
-
-/// A defragmentation rewrites only files of which more than one part in this many is dead.
-const DEFRAGMENT_FRACTION: u64 = 32;
-
-/// A file is too long if it is more than this many times as long as the live data of all files.
-const LENGTH_FACTOR_MAX: u64 = 4;
 
 /// The location of a live chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,15 +55,20 @@ pub(super) struct FileUsage {
     /// Whether the scrub has found damage. The next checkpoint takes nothing for stored that is in this file.
     pub is_damaged: bool,
     /// The size of its live frames.
-    live: u64,
+    pub live: u64,
     /// The numbers of all chunks in the file.
     chunks: Vec<u64>,
 }
 
 impl FileUsage {
     /// Whether more than one part in `parts` of the file is dead.
-    fn has_dead_fraction(&self, parts: u64) -> bool {
+    pub(super) fn has_dead_fraction(&self, parts: u64) -> bool {
         (self.end - self.live) * parts > self.end
+    }
+
+    /// The bytes that a rewrite would free, if it is worth that. The copy ends with a padded page, too.
+    pub(super) fn garbage(&self) -> u64 {
+        worth_freeing((self.end - self.live).saturating_sub(PAGE as u64), self.len)
     }
 }
 
@@ -250,47 +251,9 @@ impl SpaceUsage {
         }
     }
 
-    /// The size of the live data in one file.
-    pub(super) fn live_bytes_in(&self, file: u64) -> u64 {
-        self.files.get(&file).map_or(0, |usage| usage.live)
-    }
-
     /// The size of the live data in all files.
     pub(super) fn live(&self) -> u64 {
         self.files.values().map(|usage| usage.live).sum()
-    }
-
-    /// Whether the open file must be closed and rewritten, because it is much too long, or because
-    /// it is below `before` and a defragmentation rewrites it.
-    pub(super) fn has_to_be_rewritten(&self, current: u64, before: u64, shortest: u64) -> bool {
-        let usage = self.files.get(&current);
-        usage.is_some_and(|usage| {
-            self.is_too_long(usage, shortest)
-                || current < before && usage.has_dead_fraction(DEFRAGMENT_FRACTION)
-        })
-    }
-
-    fn is_too_long(&self, usage: &FileUsage, shortest: u64) -> bool {
-        usage.len > LENGTH_FACTOR_MAX * self.live().max(shortest)
-    }
-
-    /// The files to rewrite, the one with the least live data last: those that are less than half
-    /// live, those that are much too long, and among the files below `before`, those with more than
-    /// a little dead data. Never includes `current`.
-    pub(super) fn files_to_rewrite(
-        &self,
-        current: Option<u64>,
-        before: u64,
-        shortest: u64,
-    ) -> Vec<u64> {
-        let files = self.files.iter().filter(|&(&file, _)| Some(file) != current);
-        let wasteful = files.filter(|&(&file, usage)| {
-            let parts = if file < before { DEFRAGMENT_FRACTION } else { 2 };
-            usage.has_dead_fraction(parts) || self.is_too_long(usage, shortest)
-        });
-        let mut by_life: Vec<_> = wasteful.map(|(&file, usage)| (usage.live, file)).collect();
-        by_life.sort_unstable_by(|a, b| b.cmp(a));
-        by_life.into_iter().map(|(_, file)| file).collect()
     }
 
     /// The files in the form of a manifest's list.

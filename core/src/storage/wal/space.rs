@@ -5,6 +5,7 @@ use super::{LogPlanner, SpareSegment, round_up};
 use crate::limits::PAGE;
 use crate::storage::disk::File;
 use crate::storage::planner::layout::FileOptions;
+use crate::types::Index;
 use alloc::vec::Vec;
 
 impl LogPlanner {
@@ -31,16 +32,37 @@ impl LogPlanner {
         }
     }
 
-    /// Releases the segments that the newest checkpoint covers. Those that an archive lacks go only from a full
-    /// disk.
-    pub(crate) fn shed(&mut self, is_disk_full: bool) -> Vec<File> {
-        let covered = self.stored.index;
-        let covered = if is_disk_full { covered } else { covered.min(self.hold.after) };
-        let successors = self.segments.iter().skip(1);
-        let count = successors
-            .take_while(|next| next.number <= self.durable_segment && next.first <= covered.next())
-            .count();
+    /// Whether the log is leaving a segment, which a checkpoint can then cover.
+    pub(crate) fn is_changing_segment(&self) -> bool {
+        self.shrinks || self.tail.is_some_and(|tail| tail.number != self.durable_segment)
+    }
+
+    /// The size of the further segments that a checkpoint of this entry would cover.
+    pub(crate) fn bytes_covered_by(&self, index: Index) -> u64 {
+        let covered = self.segments.iter().take(self.count_covered(index));
+        covered.skip(self.count_covered(self.stored.index)).map(|segment| segment.len).sum()
+    }
+
+    /// Releases the segments that the newest checkpoint covers, except those that an archive lacks.
+    pub(crate) fn shed(&mut self) -> Vec<File> {
+        self.release_covered(self.stored.index.min(self.hold.after))
+    }
+
+    /// Releases those too.
+    pub(crate) fn shed_unarchived(&mut self) -> Vec<File> {
+        self.release_covered(self.stored.index)
+    }
+
+    fn release_covered(&mut self, index: Index) -> Vec<File> {
+        let count = self.count_covered(index);
         self.segments.drain(..count).map(|segment| File::Segment(segment.number)).collect()
+    }
+
+    fn count_covered(&self, index: Index) -> usize {
+        let successors = self.segments.iter().skip(1);
+        successors
+            .take_while(|next| next.number <= self.durable_segment && next.first <= index.next())
+            .count()
     }
 
     /// The spare segment, for the bulk lane to remove, if that frees more than these bytes.

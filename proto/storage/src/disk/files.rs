@@ -138,20 +138,15 @@ impl Files {
         &self.expected
     }
 
-    /// The bytes that this user may still write, on the file systems of the log and the state.
+    /// The bytes that any user may still write, on the file systems of the log and the state. Root cannot count on
+    /// more: btrfs keeps the other free blocks for itself, and ext4 gives none to the root of a user namespace.
     pub(super) fn free_space(&self) -> FreeSpace {
-        /// ext4 reports up to so many blocks as free that it gives to nobody, not even to root: see its
-        /// `reserved_clusters` in sysfs, which depends on the kernel.
-        const EXT4_OWN_BLOCKS: u64 = 16_384;
-        let is_root = rustix::process::geteuid().is_root();
         let measure = |home: PathBuf| {
             // Before an import the directory may not exist.
             let (home, found) = home.ancestors().find_map(|it| Some((it, it.metadata().ok()?)))?;
             // Some file systems do not count their blocks.
             let about = rustix::fs::statvfs(home).ok().filter(|about| about.f_blocks > 0)?;
-            let for_root = about.f_bfree.saturating_sub(EXT4_OWN_BLOCKS).max(about.f_bavail);
-            let blocks = if is_root { for_root } else { about.f_bavail };
-            Some((found.dev(), blocks.saturating_mul(about.f_frsize)))
+            Some((found.dev(), about.f_bavail.saturating_mul(about.f_frsize)))
         };
         // Counted first, so that a file which is freed meanwhile is not missed by both.
         let (unlinked, layout) = (self.unlinked.state_bytes(), self.dir.layout());

@@ -95,7 +95,20 @@ pub(in crate::walk) fn check_health(
         let what = format!("{} refuses writes, although a quorum has room", member_name(at));
         return Err(Violation::new("health", what));
     }
+    if life.planner.is_disk_full() && has_room_for_store(life, env) {
+        let what = format!("{} finds its disk full, although its store fits", member_name(at));
+        return Err(Violation::new("space", what));
+    }
     Ok(())
+}
+
+/// Whether small disks from the start are the only fault, and hold one and a half stores and a short log.
+fn has_room_for_store(life: &Process, env: &Environment) -> bool {
+    let [(Duration::ZERO, Action::LimitDisk(_, size))] = env.scenario().actions[..] else {
+        return false;
+    };
+    let store = life.node.view().kv.database_usage().in_use.cast_unsigned();
+    size.0 >= store * 3 / 2 + 8 * env.knobs().segment
 }
 
 fn has_run_out_in_pause(

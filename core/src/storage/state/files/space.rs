@@ -3,6 +3,7 @@
 use super::{Chunks, Frame, JobInFlight, StateFiles};
 use crate::limits::PAGE;
 use crate::storage::disk::File;
+use crate::storage::disk_budget::FILES_PER_ROOM;
 use crate::storage::state::frame::FRAME_BYTES;
 use crate::storage::wal::round_up;
 use alloc::vec::Vec;
@@ -12,48 +13,49 @@ use alloc::vec::Vec;
 pub(super) struct StateRoom {
     /// The bytes that new files may take.
     pub bytes: u64,
-    is_short: bool,
     /// Whether the job needs a file that does not fit.
     is_starved: bool,
-    /// The bytes that rewrites have copied since the last checkpoint.
-    copied: u64,
-    /// See [`FreeSpace::with_unlinked`](crate::disk_budget::FreeSpace::with_unlinked).
-    unlinked: u64,
-    /// What the rewrite needs that was left for a later checkpoint.
-    postponed: Option<u64>,
+    /// Whether files are rewritten although most of them is live.
+    pub garbage_matters: bool,
+    /// Whether rewrites wait until the files of earlier ones have left the disk.
+    pub pauses_rewrites: bool,
 }
 
 impl StateRoom {
     pub(super) const UNLIMITED: StateRoom = StateRoom {
         bytes: u64::MAX,
-        is_short: false,
         is_starved: false,
-        copied: 0,
-        unlinked: 0,
-        postponed: None,
+        garbage_matters: false,
+        pauses_rewrites: false,
     };
-
-    pub(super) fn begin_checkpoint(&mut self) {
-        (self.copied, self.postponed) = (0, None);
-    }
 }
 
 impl StateFiles {
-    pub(crate) fn set_room(&mut self, bytes: u64, is_short: bool, unlinked: u64) {
-        (self.room.bytes, self.room.is_short, self.room.unlinked) = (bytes, is_short, unlinked);
+    pub(crate) fn set_room(&mut self, bytes: u64, pauses_rewrites: bool) {
+        (self.room.bytes, self.room.pauses_rewrites) = (bytes, pauses_rewrites);
     }
 
-    /// The size of the files that the rewrite in progress has created.
-    pub(crate) fn allocated_by_rewrite(&self) -> u64 {
-        self.job
-            .as_ref()
-            .filter(|job| job.files_to_rewrite.is_some())
-            .map_or(0, |job| job.allocated)
+    pub(crate) fn set_garbage_matters(&mut self, matters: bool) {
+        self.room.garbage_matters = matters;
     }
 
-    /// The bytes of all frames, live or dead.
-    pub(crate) fn written_bytes(&self) -> u64 {
-        self.usage.files.values().map(|usage| usage.end).sum()
+    pub(crate) fn live_bytes(&self) -> u64 {
+        self.usage.live()
+    }
+
+    /// The bytes that can be appended without a new file.
+    pub(crate) fn room_in_open_file(&self) -> u64 {
+        self.open.as_ref().map_or(0, |it| it.len.saturating_sub(it.written + it.pending_bytes))
+    }
+
+    /// The length of a new file whose first frames need so many bytes.
+    pub(super) fn next_file_bytes(&self, needed: u64) -> u64 {
+        let (live, room) = (self.usage.live(), self.room.bytes);
+        let share = (room.max(live) / FILES_PER_ROOM).max(self.file_bytes_min()).min(room / 2);
+        // An eighth more than the live data, so that a complete rewrite fits into one file.
+        let usual = round_up((live * 9 / 8).min(self.options.state_bytes), PAGE);
+        // A frame is not split, so a short file would lose much of its length to the first that does not fit.
+        usual.max(self.file_bytes_min()).min(share - share % needed).max(needed)
     }
 
     /// The bytes that the checkpoint in progress has yet to write, at least.
@@ -64,13 +66,6 @@ impl StateFiles {
     /// The size of the chunks that come after all in the files.
     pub(super) fn new_bytes(&self, chunks: &Chunks) -> u64 {
         chunks.lens_from(self.usage.chunks_end()).map(|len| (FRAME_BYTES + len) as u64).sum()
-    }
-
-    /// Whether a checkpoint [defers](crate::state::search) thinned chunks, because all of them might not fit
-    /// beside the writes that come meanwhile.
-    pub(super) fn defers_thinning(&self, chunks: &Chunks) -> bool {
-        let is_tight = self.room.is_short || self.usage.live() > self.room.bytes / 2;
-        is_tight && matches!(chunks, Chunks::FromView(_))
     }
 
     pub(crate) fn has_queued(&self) -> bool {
@@ -86,14 +81,9 @@ impl StateFiles {
         (lineage != self.lineage).then(|| self.received.iter().any(|(it, _)| *it == lineage))
     }
 
-    pub(crate) fn can_resume_rewrites(&self) -> bool {
-        self.room.postponed.is_some_and(|needed| needed <= self.room.bytes)
-            && !self.is_reserve_taken(self.room.unlinked)
-    }
-
-    /// Whether rewrites have to wait until so many bytes of their old files are free.
-    fn is_reserve_taken(&self, held: u64) -> bool {
-        self.room.is_short && held >= self.options.state_bytes / 2
+    /// Whether a job waits for room, and no checkpoint is about to replace it.
+    pub(crate) fn is_starved(&self) -> bool {
+        self.room.is_starved && self.job.is_some() && self.staged.is_none()
     }
 
     pub(crate) fn is_defragmentation_starved(&self) -> bool {
@@ -118,18 +108,6 @@ impl StateFiles {
         let needed = frame_bytes.max(self.unwritten_bytes()) + head.bytes();
         self.room.is_starved = round_up(needed, PAGE) > self.room.bytes;
         !self.room.is_starved
-    }
-
-    /// Whether a file is rewritten now. The checkpoint that rewrites copy from keeps their old files mapped, and
-    /// so on the disk. On a short disk it therefore serves only a few, and a later one goes on. Any other
-    /// view keeps them too, such as that of a slow backup, and rewrites would then only take room.
-    pub(super) fn admit_rewrite(&mut self, file: u64) -> bool {
-        let live = self.usage.live_bytes_in(file);
-        let needed = live + self.file_bytes_min();
-        let waits = self.is_reserve_taken(self.room.copied.max(self.room.unlinked));
-        self.room.postponed = (needed > self.room.bytes || waits).then_some(needed);
-        self.room.copied += live;
-        self.room.postponed.is_none()
     }
 
     /// Lets a queued checkpoint take over from a job that waits for room: after a compaction it has less to

@@ -156,17 +156,28 @@ impl<H: Host> MemberFiles<H> {
         if now < self.planner.space_review_due() {
             return Vec::new();
         }
-        let store_bytes = node.view().kv.database_usage().in_use.cast_unsigned();
         let claim = self.rollback.as_ref().map(|it| it.machine.claim()).unwrap_or_default();
-        let inputs = self.planner.review_space(now, self.disk.free_space(), store_bytes, claim);
+        let inputs = self.planner.review_space(now, self.disk.free_space(), &node.view(), claim);
         if self.planner.is_disk_short() {
             self.disk.reclaim();
         }
-        inputs.into_iter().collect()
+        inputs
     }
 
     pub(super) fn seal(&mut self) {
         self.planner.seal();
+    }
+
+    /// Frees what it can for an etcd that may start next. Its files stand in for the older checkpoints.
+    pub(super) fn vacate(&mut self) {
+        if self.commits_in_etcd_log() {
+            self.planner.vacate();
+        }
+    }
+
+    /// Says what that etcd would find.
+    pub(super) fn log_end(&self) {
+        self.rollback.iter().for_each(|it| it.log_end(&*self.disk));
     }
 
     /// Lets rollback mode work. Returns when it is due again.

@@ -24,6 +24,7 @@ impl<H: ServerRuntime> Driver<H> {
             self.freeze_once_applied();
             self.review_space();
             self.files.submit_to_etcd_files(&self.node, &self.publisher, &mut self.notes);
+            self.files.vacate();
             self.files.seal();
             self.files.submit_plans(self.shutdown.phase(), &mut self.notes);
             if !self.files.is_busy() {
@@ -35,7 +36,7 @@ impl<H: ServerRuntime> Driver<H> {
                 () = timer.due() => break,
             }
         }
-        self.files.rollback().into_iter().for_each(|it| it.log_end());
+        self.files.log_end();
         Ok(())
     }
 

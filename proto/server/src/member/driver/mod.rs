@@ -303,6 +303,8 @@ impl<H: Host> Driver<H> {
         self.notes.on_peer_input(&peer_input);
         self.publisher.prepare();
         let input = match peer_input {
+            // That sender stands for the member's own planner.
+            PeerInput::Message { from: NodeId::NONE, .. } => Input::Tick,
             PeerInput::Message { from, message } => Input::Peer { from, message },
             PeerInput::Up { peer, version } => Input::LinkUp { peer, version },
             PeerInput::Down { peer } => Input::LinkDown { peer },

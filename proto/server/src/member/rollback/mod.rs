@@ -19,12 +19,13 @@ pub(super) use recovery::{Reading, StoredRollback, has_etcd_files, recover};
 
 use super::config::EtcdVersion;
 use crate::Metrics;
-use keel_core::disk::Lane;
+use keel_core::disk::{File, Lane};
 use keel_core::members::Cluster;
 use keel_core::rollback::{JobOutcome, Rollback, RollbackEvent};
 use keel_core::{Instant, Mark, Planner};
 use keel_host::Logger;
 use keel_host::disk::DiskFailure;
+use keel_host::storage::Disk;
 use keel_wire::files::bbolt::stated_version;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -161,15 +162,28 @@ impl RollbackRunner {
     }
 
     /// Says what an etcd would find after this process.
-    pub(super) fn log_end(&self) {
+    pub(super) fn log_end(&self, disk: &dyn Disk) {
         if !self.machine.is_active() {
             let text = "rollback is suspended: to go back to etcd, use `etcdutl migrate`";
-            self.logger.warn(text, &[]);
-        } else if self.machine.database_lag().is_some() {
+            return self.logger.warn(text, &[]);
+        }
+        if self.machine.database_lag().is_some() {
             let text = "etcd's database is stale: etcd replays its log, but a copy of the file lacks writes";
             self.logger.warn(text, &[]);
         } else {
             self.logger.info("etcd's database is current", &[]);
         }
+        if let Some(files) = own_files(disk) {
+            let text = "if you roll back, delete keel's files once etcd serves: it may need their disk space";
+            self.logger.warn(text, &[("keel-files", files.into())]);
+        }
     }
+}
+
+/// The files that etcd does not use, as patterns for a shell. The log's directory may hold etcd's log too.
+fn own_files(disk: &dyn Disk) -> Option<String> {
+    let (manifest, segment) = disk.path_of(File::Manifest).zip(disk.path_of(File::Segment(1)))?;
+    let [state, log] = [manifest.parent()?, segment.parent()?]
+        .map(|dir| dir.display().to_string().replace('\'', r"'\''"));
+    Some(format!("'{state}' '{log}'/*.segment '{log}'/keel.id"))
 }
