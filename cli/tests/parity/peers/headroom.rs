@@ -199,7 +199,9 @@ impl Trial {
 /// A full member sends its clients on, and one that holds writes back for too long answers `ResourceExhausted`.
 fn assert_refused_nothing(member: &Server) {
     let (metrics, log) = (member.page("/metrics"), member.log());
-    let is_refusal = |line: &&str| line.contains("ResourceExhausted") && !line.ends_with(" 0");
+    // etcd's page comes in chunks, which may cut a line.
+    let count = |line: &str| line.rsplit_once("} ")?.1.parse::<u64>().ok();
+    let is_refusal = |line: &&str| line.contains("ResourceExhausted") && count(line) > Some(0);
     assert_eq!(metrics.lines().find(is_refusal), None);
     assert!(!log.contains(DISK_FULL), "{log}");
 }

@@ -133,7 +133,7 @@ fn no_etcd_executes_a_transaction_that_was_refused_for_its_range() {
 #[test]
 fn the_files_that_a_stop_names_can_be_deleted_under_etcd() {
     with_peers(async |etcd| {
-        for logs in ["data/member/log", "apart"] {
+        for logs in ["member/data/member/log", "apart"] {
             let dir = temp_dir();
             let logs = dir.path().join(logs);
             let apart = format!("--wal-dir={}", logs.display());
