@@ -41,7 +41,10 @@ pub fn is_misplaced(survey: &Survey) -> bool {
     // A copy of a sole voter agrees with itself, and would lead the original's learners.
     let is_agreed =
         (found().count() == voters || told >= majority(voters)) && survey.reports.len() > 1;
-    !may_be_here || !is_agreed || others().any(|(url, _)| survey.reports[url].may_be_led())
+    // A peer whose flags share no URL with these may be a clone's source. Of two voters, neither can be outvoted.
+    let is_apart = |it: &Report| voters != 2 && it.declared.is_disjoint(&survey.own().declared);
+    let objects = |it: &Report| it.may_be_led() || is_apart(it);
+    !may_be_here || !is_agreed || others().any(|(url, _)| objects(&survey.reports[url]))
 }
 
 /// Where a member answers: at a URL that is listed for it, or else at one that its own flags declare.

@@ -73,7 +73,8 @@ struct Precedence {
     is_source: bool,
     /// A key may have been written to it. A new store has revision 1, and 0 is unknown.
     has_data: bool,
-    /// The flags of one of its members name the other one's hosts in place of its own.
+    /// The flags of one of its members name the other one's hosts in place of its own. A smaller cluster
+    /// that says so is rather a stray host that was told to join.
     is_moving_in: bool,
     live_voters: usize,
     /// They name one of those hosts at all.
@@ -92,7 +93,8 @@ impl Precedence {
                 .any(|by| descends(member, other, by)),
             is_source: descends(other, member, Descent::AutomaticRestore),
             has_data: survey.fellows(member).any(|(_, it)| it.revision != 1),
-            is_moving_in: claimants().any(|(at, _)| !declares(at, member)),
+            is_moving_in: quorum(member) >= quorum(other)
+                && claimants().any(|(at, _)| !declares(at, member)),
             live_voters: live_voters(survey, member),
             has_claim: claimants().next().is_some(),
         }

@@ -214,6 +214,9 @@ impl StartMachine {
             StartStage::Repairing if has_autopilot => self.retire(None),
             StartStage::Repairing => self.repair_or(StartRefusal::RepairUnfinished),
             StartStage::Vacant(it) if it.has_void_files || is_empty => self.vacate(it, None),
+            StartStage::Yielded if !has_autopilot => {
+                self.enter(Resuming, [Record(StartStage::Settled), Inspect]);
+            }
             StartStage::Settled | StartStage::Yielded if has_autopilot && is_empty => {
                 let id = self.draw_id();
                 self.vacate(Vacancy { id, has_served: false, has_void_files: false }, None);

@@ -52,6 +52,14 @@ fn a_copy_makes_no_majority_with_a_member_that_was_not_told_of_a_move() {
 }
 
 #[test]
+fn copies_do_not_outvote_a_member_of_their_source() {
+    let mut survey = after_move("voter+moved voter+moved voter", 1, 2);
+    assert!(!is_misplaced(&survey));
+    survey.reports.get_mut(&url(3)).expect("it answers").declared = desired([11, 12, 3]).peers;
+    assert!(is_misplaced(&survey));
+}
+
+#[test]
 fn the_leader_lists_a_member_where_it_answers_but_not_its_copy() {
     let found =
         Relocation::next(&after_move("leader voter voter+moved", 1, 3), Some(&desired([1, 2, 13])));

@@ -31,7 +31,8 @@ fn of_two_clusters_at_most_one_serves() {
         ("a:123* a:123* a:123* b:45* b:45*", false, false),
         // The flags of the second cluster move it to the hosts of the first.
         ("a:1* - - - - b:6*", true, true),
-        ("a:12* a:12* - - - b:6*", true, true),
+        // A smaller one is a stray host.
+        ("a:12* a:12* - - - b:6*", false, false),
     ] {
         let survey = split(places);
         assert_eq!(
