@@ -4,6 +4,7 @@
 //! is optional, then rollback, then writes that add data. What is left lets the member delete, compact and write
 //! the checkpoint that frees space.
 
+use super::disk::File;
 use super::planner::layout::FileOptions;
 use crate::limits::FIRST_SEGMENT_BYTES;
 use core::fmt;
@@ -59,6 +60,11 @@ impl FreeSpace {
     #[must_use]
     pub fn state(self) -> u64 {
         self.state
+    }
+
+    /// The free bytes of the one with this file.
+    pub(crate) fn beside(self, file: File) -> u64 {
+        if matches!(file, File::Segment(_)) { self.log } else { self.state }
     }
 
     /// What is left after an allocation.

@@ -400,3 +400,13 @@ fn long_segments_give_way_when_other_files_take_the_room() {
     }
     assert!(member.log_size() <= 12, "{:?}", member.files);
 }
+
+#[test]
+fn a_file_system_that_reports_new_files_late_keeps_its_reserve() {
+    const CAPACITY: u64 = 24 * MIB;
+    let (mut member, mut store) = (Member::with(small_files()), Store::new());
+    while !member.planner.is_disk_full() {
+        member.put(&mut store, &sized_put(member.last, 8192), |_| FreeSpace::shared(CAPACITY));
+        assert!(member.size() + MIB / 2 <= CAPACITY, "{:?}", member.files);
+    }
+}

@@ -16,6 +16,7 @@ use crate::storage::disk_budget::{Demand, DiskBudget, FreeSpace};
 use crate::storage::spill::SpillBatch;
 use crate::types::{Instant, Mark, NodeId};
 use crate::view::View;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -45,6 +46,9 @@ pub(super) struct SpaceLedger {
     options: FileOptions,
     /// The last measurement, less what was allocated since.
     free: Option<FreeSpace>,
+    /// What the file systems have last reported, and the lengths of the files that are new since that changed.
+    reported: Option<FreeSpace>,
+    unreported: BTreeMap<File, u64>,
     measure_at: Instant,
     /// The bytes of entries after which it is repeated earlier, so that fast writers do not outrun it.
     measure_after_bytes: u64,
@@ -94,10 +98,14 @@ impl SpaceLedger {
     }
 
     pub(super) fn begin_plan(&mut self, id: u64, ops: &[DiskOp]) {
-        let demand = demand_of(ops);
+        let demand = demand_of(allocations(ops));
         if let Some(free) = self.free.as_mut().filter(|_| demand != Demand::NONE) {
             *free = free.without(demand);
             self.allocating.push((id, ops.to_vec()));
+            self.unreported.extend(allocations(ops));
+        }
+        if let [DiskOp::Remove { file }] = ops {
+            self.unreported.remove(file);
         }
     }
 
@@ -173,6 +181,11 @@ impl Planner {
 
     fn measure(&mut self, now: Instant, free: FreeSpace, view: &View) {
         let (space, store_bytes) = (&mut self.space, view.kv.database_usage().in_use);
+        // btrfs shows new files only after its next transaction. A figure that has not moved lacks them.
+        let before = space.reported.replace(free).unwrap_or(free);
+        space.unreported.retain(|file, _| before.beside(*file) == free.beside(*file));
+        let free =
+            free.without(demand_of(space.unreported.iter().map(|(file, len)| (*file, *len))));
         space.free = Some(if now < space.distrusts_until { FreeSpace::shared(0) } else { free });
         space.rewrite_bytes = self.files.rewrite_bytes_max(store_bytes.cast_unsigned());
         // A deletion's tombstones are far larger than its entry.
@@ -249,6 +262,7 @@ impl Planner {
     /// when there is some. Returns whether the open reception has ended instead.
     pub fn postpone(&mut self, now: Instant, id: u64) -> bool {
         let ops = self.space.end_plan(id).expect("the plan allocates within the budget");
+        self.space.unreported.retain(|file, _| allocations(&ops).all(|(new, _)| new != *file));
         self.expire_space();
         if core::mem::replace(&mut self.space.has_failed, true) {
             self.space.distrusts_until = now.after(RETRY_INTERVAL);
@@ -351,7 +365,7 @@ impl Planner {
     }
 
     fn has_room_for_ops(&self, ops: &[DiskOp]) -> bool {
-        self.budget().fits(Essential, demand_of(ops))
+        self.budget().fits(Essential, demand_of(allocations(ops)))
     }
 }
 
@@ -362,8 +376,8 @@ fn allocations(ops: &[DiskOp]) -> impl Iterator<Item = (File, u64)> {
     })
 }
 
-fn demand_of(ops: &[DiskOp]) -> Demand {
-    allocations(ops).fold(Demand::NONE, |sum, (file, len)| match file {
+fn demand_of(files: impl Iterator<Item = (File, u64)>) -> Demand {
+    files.fold(Demand::NONE, |sum, (file, len)| match file {
         File::Segment(_) => sum.and(Demand::log(len)),
         File::State(_) | File::Manifest => sum.and(Demand::state(len)),
     })
