@@ -113,7 +113,7 @@ play() {
 isolate() {
   local work=$top/$2
   mkdir "$work"
-  env --ignore-environment PATH="$PATH:/usr/sbin" WORK="$work" timeout --foreground --signal KILL "${KEEL_STORY_SECONDS:-600}" \
+  env --ignore-environment PATH="$PATH:/usr/sbin" WORK="$work" timeout --foreground --signal KILL "${KEEL_STORY_SECONDS:-900}" \
     unshare --map-root-user --net --mount-proc --pid --fork --kill-child "$0" --play "$@" >"$work/log" 2>&1 </dev/null && return
   { echo "FAILED: $2" && tail --lines 20 "$work/output" "$work"/*/*log; } >>"$work/log" 2>&1
   return 1

@@ -103,6 +103,8 @@ set_up() {
   run 'Create certificates'
   run 'Write the unit'
   run "$mode"
+  # A story that sets a quota is about history that fills it.
+  if [[ $* == *QUOTA* ]]; then sed -i 's/ --compact-at-quota//' etcd.service; fi
   # Unoptimised members on a busy machine: fewer messages, longer timeouts and cheaper handshakes.
   printf '%s\n' ETCD_HEARTBEAT_INTERVAL=400 ETCD_ELECTION_TIMEOUT=2000 ETCD_TLS_MAX_VERSION=TLS1.2 "${@:2}" >>env
   run Start
