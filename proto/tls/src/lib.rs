@@ -36,6 +36,7 @@ mod stream;
 mod suites;
 mod system;
 #[doc(hidden)]
+#[cfg(unix)]
 pub mod token_keys;
 mod verifiers;
 mod x509;
