@@ -25,7 +25,7 @@ use std::{env, fmt, io, thread};
 use volume::{FileSystemKind, SizedVolume};
 
 /// Light enough for unoptimised programs on a busy machine.
-const DEFAULT_SEEDS: Range<u64> = 105..107;
+const DEFAULT_SEEDS: Range<u64> = 123..125;
 
 /// The generator's exit code if a client saw an error. Any other is a fault of its own.
 const NOT_SERVED: i32 = 1;
