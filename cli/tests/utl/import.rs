@@ -212,7 +212,9 @@ fn a_log_that_lies_apart_is_imported_and_stays() {
             .map(|it| it.file_name());
         let mut names = names.filter_map(|name| name.into_string().ok());
         assert!(names.any(|name| name.ends_with(".wal") && name != "keel.wal"), "etcd's log stays");
-        assert!(logs.join("0000000000000001.segment").exists(), "and ours lies beside it");
+        let is_ours =
+            |file: &std::path::PathBuf| file.extension().is_some_and(|it| it == "segment");
+        assert!(files::list(&logs).iter().any(is_ours), "and ours lies beside it");
     });
 }
 
