@@ -198,12 +198,14 @@ fn a_start_takes_at_most_a_second_index() {
 }
 
 #[test]
-fn a_deletion_or_a_revocation_and_its_compaction_take_at_most_a_second_index() {
+fn a_deletion_or_a_revocation_and_its_compaction_copy_no_keys() {
     for (lease, command) in
         [(LeaseId::NONE, delete_all()), (LEASE, Command::Revoke { lease: LEASE })]
     {
         // A revocation frees more of the lease's keys than that.
-        assert_growth(if lease == LEASE { CHUNK_TABLE_BYTES } else { INDEX_BYTES }, |keys| {
+        let bytes_max =
+            if lease == LEASE { CHUNK_TABLE_BYTES } else { INDEX_BYTES + TOMBSTONE_BYTES };
+        assert_growth(bytes_max, |keys| {
             let mut follower = Follower::start(boot(files(keys, lease, 0), None));
             peak(|| {
                 follower.apply(command.clone());
@@ -217,7 +219,7 @@ fn a_deletion_or_a_revocation_and_its_compaction_take_at_most_a_second_index() {
 
 #[test]
 fn a_deletion_takes_no_more_when_a_start_replays_it() {
-    assert_growth(INDEX_BYTES, |keys| {
+    assert_growth(INDEX_BYTES + TOMBSTONE_BYTES, |keys| {
         let boot = boot(files(keys, LeaseId::NONE, 0), Some(delete_all()));
         peak(|| {
             let mut follower = Follower::start(boot);

@@ -1,12 +1,12 @@
-//! Tombstones that no disk has room for.
+//! Tombstones that outgrow the budget of memory before a checkpoint takes them.
 //!
 //! A few bytes of the log can delete gigabytes of keys, and no member may refuse a committed entry. But a
 //! tombstone's record is the first field of the version that it deletes, which is in a mapped file. So a sealed
 //! chunk can keep just the headers of its tombstones, and *borrow* their records. It reads, weighs and encodes
 //! as before, so no decision depends on this.
 //!
-//! Its keys are then scattered over the files, which slows down whoever reads them. A [spill](crate::spill) is
-//! better where there is room.
+//! Its keys are then scattered over the files, which slows down whoever reads them. So only deletions beyond
+//! the budget, on a full disk or in a tool borrow.
 
 use super::chunk::{CHUNK_POSITIONS, ChunkRecords, RecordLink, set_bits, step_back};
 use super::history::{History, slot};

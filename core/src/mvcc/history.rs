@@ -578,13 +578,6 @@ impl History {
         })
     }
 
-    /// The same without those that borrow, or are too large to be copied in a step.
-    pub(super) fn small_chunks_from(&self, first: u64) -> impl Iterator<Item = Chunk> {
-        let own = self.chunks.iter_from(first).filter(|(_, it)| it.borrowing().is_none());
-        let small = own.filter(|(_, it)| it.weight() as u64 <= STEP_REWRITE_BYTES);
-        small.filter_map(|(number, _)| self.chunks_from(number).next())
-    }
-
     /// The first of [`History::chunks_from`], without a copy of large values.
     pub(super) fn first_chunk_from(&self, first: u64) -> Option<ScatteredChunk> {
         self.chunks.first_from(first).map(|(number, records)| records.scattered(number))

@@ -24,12 +24,8 @@ pub(crate) struct LargeWrite {
     store: Store,
     tasks: VecDeque<WriteTask>,
     refusal: Option<Refusal>,
-    /// The live bytes and the keys of the store before it.
+    /// The live bytes of the store before it.
     bytes_before: u64,
-    keys_before: u64,
-    /// The first chunk that was not handed out to be spilled, and the written bytes at that time.
-    next_chunk: u64,
-    spilled_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -74,9 +70,6 @@ impl Store {
             tasks: VecDeque::new(),
             refusal: None,
             bytes_before: self.state.history.live_bytes,
-            keys_before: self.state.tree.live(),
-            next_chunk: self.state.history.sealed(),
-            spilled_bytes: 0,
         }
     }
 }
@@ -185,26 +178,8 @@ impl LargeWrite {
         cost
     }
 
-    fn written_bytes(&self) -> u64 {
+    pub(crate) fn written_bytes(&self) -> u64 {
         self.store.state.history.live_bytes - self.bytes_before
-    }
-
-    /// An estimate of all that it writes, if it goes on to delete every key.
-    pub(crate) fn expected_bytes(&self) -> u64 {
-        let mean = self.written_bytes() / self.store.txn_changes.max(1).cast_unsigned();
-        mean.saturating_mul(self.keys_before).min(self.bytes_before).max(self.written_bytes())
-    }
-
-    pub(crate) fn unspilled_bytes(&self) -> u64 {
-        self.written_bytes() - self.spilled_bytes
-    }
-
-    /// The chunks that it has sealed since the last call.
-    pub(crate) fn take_sealed(&mut self) -> Vec<Chunk> {
-        self.spilled_bytes = self.written_bytes();
-        let history = &self.store.state.history;
-        let first = core::mem::replace(&mut self.next_chunk, history.sealed());
-        history.small_chunks_from(first).collect()
     }
 
     /// See [`Store::lend_keys`].

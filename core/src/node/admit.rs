@@ -82,7 +82,7 @@ impl Node {
             Input::Forget { ticket } => self.requests.forget(ticket),
             Input::FileDamaged => self.on_file_damaged(),
             Input::StoreDamaged => self.on_store_damaged(),
-            Input::Spilled(copy) => self.spiller.on_spilled(*copy, &mut self.raft, &mut self.state),
+            Input::Spilled(copy) => self.raft.spilled(copy.entries),
             Input::Persisted { mark } => self.raft.persisted(self.now, mark),
             Input::Stored { mark, chunks } => self.on_checkpoint_stored(mark, &chunks),
         }

@@ -58,9 +58,7 @@ impl Node {
     }
 
     pub(super) fn may_apply(&self) -> bool {
-        !self.checkpoints.is_heap_full(&self.raft)
-            && !self.raft.is_damaged()
-            && !self.spiller.is_behind(&self.raft, &self.state)
+        !self.checkpoints.is_heap_full(&self.raft) && !self.raft.is_damaged()
     }
 
     /// The keys that applying the next entry visits at most. If it is a large write, one step of it runs
@@ -83,9 +81,8 @@ impl Node {
             }
             self.state.begin_large_write(&proposal.command);
         }
-        let events_max =
-            if self.raft.can_spill() { self.raft.budget().events() } else { usize::MAX };
-        self.state.step_large_write(events_max).then_some(STEP_KEYS as u64)
+        let budget = self.raft.can_spill().then(|| self.raft.budget());
+        self.state.step_large_write(budget).then_some(STEP_KEYS as u64)
     }
 
     fn apply(&mut self, entry: Entry, work: &mut Work) {

@@ -25,7 +25,6 @@ mod quota;
 mod reads;
 mod requests;
 mod retry;
-mod spill;
 mod state;
 mod tickets;
 
@@ -78,6 +77,7 @@ use crate::raft::{Body, Raft, Ready};
 use crate::rng::Rng;
 use crate::types::{Index, Instant, Mark, Term, Ticket};
 use crate::view::View;
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use checkpoints::CheckpointSchedule;
 use compactor::Compactor;
@@ -91,7 +91,6 @@ use outbox::OutputQueue;
 use quota::Quota;
 use reads::{PendingReads, Purpose};
 use requests::{PendingRequests, Requester};
-use spill::Spiller;
 use state::StateMachine;
 
 /// One member of the cluster.
@@ -112,7 +111,6 @@ pub struct Node {
     quota: Quota,
     maintenance: Maintenance,
     checkpoints: CheckpointSchedule,
-    spiller: Spiller,
     outbox: OutputQueue,
     /// Whether the last step has left committed entries for lack of time. They wait for the next poll or
     /// tick, so that the many inputs of one turn do not add up to a long one.
@@ -160,7 +158,6 @@ impl Node {
                     .with_expired(resources.expired_revision),
             ),
             checkpoints: CheckpointSchedule::new(state.index(), resources.is_disk_full),
-            spiller: Spiller::default(),
             is_apply_behind: false,
             config,
             now,
@@ -200,7 +197,9 @@ impl Node {
         if !self.is_apply_behind {
             self.apply_committed(APPLY_LARGE_BYTES);
         }
-        self.spiller.spill_if_due(&mut self.raft, &mut self.state, &mut self.outbox);
+        if let Some(batch) = self.raft.take_spill() {
+            self.outbox.push(Output::Spill(Box::new(batch)));
+        }
         self.raft.set_checkpoint_backlog(self.checkpoints.backlog_bytes(&self.raft));
         self.compact_at_quota(is_first, self.state.index().0 - applied.0);
         if self.quota.review_shortage(&self.raft, &self.state) {

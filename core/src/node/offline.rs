@@ -86,7 +86,7 @@ fn apply_all(node: &mut Node, goal: ReplayGoal) {
     let discards_events = goal != ReplayGoal::Events;
     node.state.set_discards_events(discards_events);
     let bytes_max = if goal == ReplayGoal::Check { CHECKED_WRITE_BYTES_MAX } else { u64::MAX };
-    while node.raft.has_committed() && node.state.unspilled_write_bytes() <= bytes_max {
+    while node.raft.has_committed() && node.state.prepared_bytes() <= bytes_max {
         // Nothing is spilled within an entry.
         node.state.lend_keys();
         node.apply_committed(usize::MAX);

@@ -20,7 +20,6 @@ crate::code::code!(struct Node {
     quota,
     maintenance,
     checkpoints,
-    spiller,
     outbox,
 } with nothing in is_apply_behind);
 

@@ -26,6 +26,8 @@ use core::time::Duration;
 pub(super) struct Flow {
     budget: Budget,
     can_spill: bool,
+    /// Whether a spill is not answered yet. The next batch fills meanwhile.
+    is_spilling: bool,
     /// The bytes of changes that wait behind a checkpoint that is still written.
     checkpoint_backlog: usize,
     /// Since when they hold back writes.
@@ -42,6 +44,7 @@ pub(super) struct Flow {
 crate::code::code!(struct Flow {
     budget,
     can_spill,
+    is_spilling,
     checkpoint_backlog,
     lagging_since,
     is_full,
@@ -55,6 +58,7 @@ impl Flow {
         Flow {
             budget,
             can_spill: false,
+            is_spilling: false,
             checkpoint_backlog: 0,
             lagging_since: None,
             is_full: false,
@@ -214,12 +218,16 @@ impl Raft {
 
     /// These entries, once they are enough to keep a full follower from [resuming](Raft::resume_appends).
     pub(crate) fn take_spill(&mut self) -> Option<SpillBatch> {
+        if self.flow.is_spilling {
+            return None;
+        }
         let is_due = self.spillable_bytes() > self.flow.budget.follower_backlog() / 2;
-        // The disk budget has reserved the space for their checkpoint since they were logged.
-        is_due.then(|| SpillBatch { entries: self.log.begin_spill(), ..SpillBatch::default() })
+        self.flow.is_spilling = is_due;
+        is_due.then(|| SpillBatch { entries: self.log.begin_spill() })
     }
 
     pub(crate) fn spilled(&mut self, copies: Vec<Entry>) {
+        self.flow.is_spilling = false;
         self.log.end_spill(copies);
     }
 

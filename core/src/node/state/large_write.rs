@@ -5,12 +5,12 @@
 //! other, in one step that takes this result.
 
 use super::StateMachine;
+use crate::budget::Budget;
 use crate::command::{Command, Event, Refusal, Reply};
 use crate::lease::Lessor;
 use crate::limits::SMALL_REQUEST_KEYS;
 use crate::mvcc::{Chunk, LargeWrite, OmittedEvents};
 use crate::node::checkpoints::ChangedBytes;
-use crate::storage::spill::SpillBatch;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -18,7 +18,6 @@ use alloc::vec::Vec;
 #[derive(Debug)]
 pub(super) struct PreparedWrite {
     pub(super) write: LargeWrite,
-    has_failed_to_spill: bool,
     is_revocation: bool,
     /// All its events, or none once they are omitted.
     events: Vec<Event>,
@@ -30,9 +29,6 @@ pub(super) struct PreparedWrite {
 impl PreparedWrite {
     /// Runs one step. Returns whether the result is complete.
     fn step(&mut self, lessor: &mut Lessor, events_max: usize) -> bool {
-        if self.has_failed_to_spill {
-            self.write.lend_keys();
-        }
         for event in self.write.step(&|lease| lessor.knows(lease)) {
             lessor.follow(&event);
             self.events.push(event);
@@ -86,7 +82,6 @@ impl StateMachine {
         };
         self.prepared = Some(PreparedWrite {
             write,
-            has_failed_to_spill: false,
             is_revocation,
             events: Vec::new(),
             omitted: None,
@@ -94,10 +89,17 @@ impl StateMachine {
         });
     }
 
-    /// Runs one step, and omits the events if they are too many. Returns whether the result is complete.
-    pub(crate) fn step_large_write(&mut self, events_max: usize) -> bool {
-        let events_max = if self.batch.discards_events { 0 } else { events_max };
-        self.prepared.as_mut().expect("a large write has begun").step(&mut self.lessor, events_max)
+    /// Runs one step. Beyond the budget, the events are omitted and tombstones borrow their keys. Returns whether
+    /// the result is complete.
+    pub(crate) fn step_large_write(&mut self, budget: Option<Budget>) -> bool {
+        let prepared = self.prepared.as_mut().expect("a large write has begun");
+        if budget.is_some_and(|it| prepared.write.written_bytes() > it.checkpoint() as u64) {
+            // The events would keep the keys in the heap.
+            prepared.omit_events();
+            prepared.write.lend_keys();
+        }
+        let events_max = budget.map_or(usize::MAX, Budget::events);
+        prepared.step(&mut self.lessor, if self.batch.discards_events { 0 } else { events_max })
     }
 
     /// Takes the prepared result. Returns the reply, which is built only if it `is_awaited`, and the size of
@@ -147,26 +149,9 @@ impl StateMachine {
         }
     }
 
-    pub(crate) fn unspilled_write_bytes(&self) -> u64 {
-        self.prepared.as_ref().map_or(0, |prepared| prepared.write.unspilled_bytes())
-    }
-
-    pub(crate) fn take_write_spill(&mut self) -> Option<SpillBatch> {
-        let prepared = self.prepared.as_mut()?;
-        // They would keep the chunks in the heap.
-        prepared.omit_events();
-        Some(SpillBatch {
-            chunks: prepared.write.take_sealed(),
-            applied: self.applied.0,
-            reserve_bytes: prepared.write.expected_bytes(),
-            ..SpillBatch::default()
-        })
-    }
-
-    pub(crate) fn on_spill_failed(&mut self) {
-        if let Some(prepared) = &mut self.prepared {
-            prepared.has_failed_to_spill = true;
-        }
+    /// What the large write in progress has added to the history.
+    pub(crate) fn prepared_bytes(&self) -> u64 {
+        self.prepared.as_ref().map_or(0, |prepared| prepared.write.written_bytes())
     }
 
     pub(crate) fn adopt_into_write(&mut self, chunks: &[Chunk]) {

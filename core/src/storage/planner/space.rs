@@ -246,10 +246,10 @@ impl Planner {
         }
     }
 
-    /// Whether a spill leaves room for the checkpoint that releases it.
+    /// Whether a spill leaves room for the checkpoint that releases it, which is part of the reserve.
     #[must_use]
     pub fn has_room_to_spill(&self, batch: &SpillBatch) -> bool {
-        self.budget().fits(Data, Demand::state(batch.bytes() as u64 + batch.reserve_bytes))
+        self.budget().fits(Data, Demand::state(batch.bytes() as u64))
     }
 
     /// Whether optional files are given up.
