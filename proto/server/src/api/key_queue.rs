@@ -84,7 +84,7 @@ impl ServiceContext {
         mut caller: Caller,
     ) -> Result<QueueHead, Status> {
         let bytes = WAITER_BYTES + 4 * wish.name.len() + wish.value.as_ref().map_or(0, Bytes::len);
-        let _memory = by.account.admit_watch(bytes)?;
+        let _memory = by.account.admit_modest_watch(bytes)?;
         let session = self.session(by, wish.lease).await?;
         let queue = queue_of(&wish.name);
         loop {

@@ -36,6 +36,9 @@ const UNANSWERED_MAX: usize = 256;
 /// The memory of a watch besides its keys.
 const WATCH_BYTES: usize = 672;
 
+/// A stream with fewer watches is not taken for a leak, whatever else its connection holds.
+const MODEST_WATCHES: usize = 64;
+
 #[tonic::async_trait]
 impl pb::WatchService for ServiceContext {
     type WatchStream = WatchStream;
@@ -190,7 +193,12 @@ impl WatchStream {
 
     fn create(&mut self, create: pb::WatchCreateRequest, permit: WatchPermit) {
         let bytes = WATCH_BYTES + 3 * (create.key.len() + create.range_end.len());
-        let memory = match self.by.account.admit_watch(bytes) {
+        let admitted = if self.watches.pending.len() + self.watches.begun.len() < MODEST_WATCHES {
+            self.by.account.admit_modest_watch(bytes)
+        } else {
+            self.by.account.admit_watch(bytes)
+        };
+        let memory = match admitted {
             Ok(memory) => memory,
             Err(overloaded) => return self.refuse(&overloaded.into()),
         };

@@ -174,6 +174,18 @@ impl Account {
             .ok_or_else(|| self.refuse_at_cap(Shortage::Memory, "too many watches"))
     }
 
+    /// The same for a call that holds few watches. The largest holder may be a proxy that carries it beside another
+    /// client's leak, so it gets the first quarter of the reserve in any case. That costs nobody a connection.
+    #[doc(hidden)]
+    pub fn admit_modest_watch(&self, bytes: usize) -> Result<Charge, Overloaded> {
+        let has_room =
+            |member: &MemberShares| member.room_bytes() >= bytes + member.reserve_bytes() / 4 * 3;
+        if self.0.as_ref().is_some_and(|account| has_room(&account.member)) {
+            return Ok(self.charge_watches(bytes));
+        }
+        self.admit_watch(bytes)
+    }
+
     /// Admits a call that may stay open for ever.
     pub(crate) fn admit_stream(&self, bytes: usize) -> Result<Charge, Overloaded> {
         self.admit(Pool::Calls, bytes)

@@ -98,6 +98,17 @@ fn a_leak_of_watches_ends_at_the_same_heap_however_wrong_their_estimate_is() {
 }
 
 #[test]
+fn a_proxy_that_carries_a_leak_serves_its_other_clients_and_stays_connected() {
+    let mut process = MockProcess::new(1000);
+    let mut proxy = process.connect("a", 0).expect("it is the first");
+    process.leak_watches(&mut proxy);
+    let others: Vec<_> = from_fn(|| proxy.account.admit_modest_watch(KB).ok()).collect();
+    assert_eq!(others.len() * KB / MB, 4);
+    process.review();
+    assert!(proxy.is_open());
+}
+
+#[test]
 fn a_budget_that_was_raised_for_large_requests_does_not_raise_the_cap() {
     let mut process = MockProcess::new(1000);
     process.admission.resize(256 * MB);
