@@ -345,4 +345,5 @@ mutants! {
     // Moves to new hosts.
     RestoresLiveArchive: "New hosts restore an archive that their deployment is still writing.",
     BackupEvictsSource: "A restored cluster counts the members of its backup as removed.",
+    CopyPassesForMove: "A member runs at a new peer URL that no operator has confirmed.",
 }

@@ -239,6 +239,7 @@ impl Faults {
             | Action::StartNeighbour
             | Action::StartRestoredCopy
             | Action::StartClone(_)
+            | Action::StartStaleClone(_)
             | Action::StartTwin(_)
             | Action::StartWebServer
             | Action::StartNewHost

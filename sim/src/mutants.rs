@@ -72,6 +72,7 @@ pub fn detect(mutant: Mutation, seeds: impl IntoIterator<Item = u64>) -> Detecti
         | Mutation::RestoresSourceAgain
         | Mutation::RestoresLiveArchive
         | Mutation::BackupEvictsSource
+        | Mutation::CopyPassesForMove
         | Mutation::ServesBeforeAuth
         | Mutation::DeclarationNeverLapses => Level::Autopilot,
         _ => Level::Core,

@@ -3,7 +3,7 @@
 //! Cluster ids change with each restore and recovery, and whatever is stored in the state travels with its copies.
 //! So the identity is a name in the flags: it outlives all volumes, and a copy elsewhere has another.
 
-use super::Report;
+use super::{Report, Running};
 use alloc::string::String;
 
 /// The identity of a deployment.
@@ -62,6 +62,15 @@ impl Deployment {
         });
         if is_listed || mutant!(StrangerCounts) {
             return false;
+        }
+        // A cluster of one moves unconfirmed, so its word does not count against its original.
+        let has_forked = |(own, it): (&Running, &Running)| {
+            it.id == own.id
+                && it.cluster.members.len() == 1
+                && [own.lists_at(it.id, me), it.lists_at(it.id, url)] == [Some(true); 2]
+        };
+        if fellows.is_some_and(has_forked) {
+            return true;
         }
         if let Some(stated) = stated.filter(|it| self.is_named && it.is_named) {
             return stated.name != self.name;

@@ -1,6 +1,6 @@
 //! How many failures a cluster can take, and which survivor is best when it has had too many.
 
-use super::location::locate;
+use super::location::{is_unconfirmed, locate};
 use super::{MemberStage, Peers, Running, Survey, Wait, majority};
 use crate::types::{Index, NodeId};
 use alloc::collections::BTreeSet;
@@ -61,13 +61,25 @@ pub fn wait_for_leader(survey: &Survey) -> Wait {
     if let Some((url, _)) = recovering {
         return Wait::Recovery(url.clone());
     }
-    let Some(Running { cluster, .. }) = survey.best_informed() else { return Wait::Quorum };
-    let runs = |id| survey.running().any(|(_, it)| (it.cluster.id, it.id) == (cluster.id, id));
-    let voters = cluster.voters().filter(|(id, _)| runs(*id));
-    let is_led =
-        survey.running().any(|(_, it)| it.cluster.id == cluster.id && it.leader != NodeId::NONE);
-    let can_elect = voters.count() >= majority(cluster.voters().count());
-    if is_led || can_elect { Wait::Election } else { Wait::Quorum }
+    let Some(informed @ Running { cluster, .. }) = survey.best_informed() else {
+        return Wait::Quorum;
+    };
+    let is_majority = |counts: &dyn Fn(NodeId) -> bool| {
+        cluster.voters().filter(|(id, _)| counts(*id)).count() >= majority(cluster.voters().count())
+    };
+    let runs = |id| {
+        survey
+            .fellows(informed)
+            .any(|(url, it)| it.id == id && !is_unconfirmed(informed, (url, it)))
+    };
+    if informed.leader != NodeId::NONE || is_majority(&runs) {
+        return Wait::Election;
+    }
+    // Stale copies lack committed entries, and would outvote a member that has them.
+    let is_current = |id| locate(survey, id).is_some_and(|(_, it)| it.last.1 >= informed.applied);
+    let found = cluster.members.keys().filter_map(|id| locate(survey, *id));
+    let moved = found.filter(|it| is_unconfirmed(informed, *it)).map(|(url, _)| url.clone());
+    if is_majority(&is_current) { Wait::Confirmation(moved.collect()) } else { Wait::Quorum }
 }
 
 /// The URL of the member whose log is the newest by raft's rule, if the majority is lost: no member knows a

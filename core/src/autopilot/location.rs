@@ -1,22 +1,21 @@
 //! A member is its id, and a peer URL is only where it is now.
 //!
-//! A copy of a volume has the same id, so the member list says which of the two counts. A member that starts at
-//! another URL waits until the leader, which must not find it at the old one, has listed it there. Without a leader
-//! the list cannot change, so it runs first if all voters answer, or a majority whose flags have it at the new URL.
+//! A stale copy of a volume has the same id, and nothing tells it from a move while its original is silent. So a
+//! member starts only where its cluster lists it, which `member update` changes. Without a leader the list cannot
+//! change, and an operator confirms the move instead. That holds for one start, so no later copy inherits it.
 
-use super::{DesiredMembership, MemberStage, Peers, Report, Running, Survey, majority};
-use crate::types::NodeId;
+use super::{
+    DesiredMembership, MemberStage, Peers, Report, Running, Survey, Wait, wait_for_leader,
+};
+use crate::types::{Index, NodeId};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Whether a member that starts has to wait, because it may be a copy of one that runs elsewhere.
+/// What a member that starts waits for, if it may be a copy of one that runs elsewhere.
 #[must_use]
-pub fn is_misplaced(survey: &Survey) -> bool {
-    let Some((own, informed)) = survey.own().running().zip(survey.best_informed()) else {
-        return false;
-    };
-    let (me, cluster) = (&survey.me, &informed.cluster);
+pub fn wait_for_place(survey: &Survey, is_confirmed: bool) -> Option<Wait> {
+    let (me, own, informed) = (&survey.me, survey.own().running()?, survey.best_informed()?);
     let others = || survey.fellows(own).filter(|(url, _)| *url != me);
     let mut twins = others().filter(|(_, it)| it.id == own.id);
     let lists_me = |it: &Running| it.lists_at(own.id, me);
@@ -24,27 +23,22 @@ pub fn is_misplaced(survey: &Survey) -> bool {
     let is_listed = lists_me(informed).or(lists_me(own)) != Some(false)
         || others()
             .any(|(url, it)| survey.reports[url].declared.is_empty() && lists_me(it) == Some(true));
-    if is_listed || cluster.members.len() == 1 {
-        return twins.any(|(_, it)| it.leader != NodeId::NONE);
+    let has_no_peers = informed.cluster.members.len() == 1 && survey.own().declared.iter().eq([me]);
+    if is_listed || has_no_peers {
+        return twins.any(|(_, it)| it.leader != NodeId::NONE).then_some(Wait::Misplaced);
     }
-    let is_found = |id| locate(survey, id).is_some();
-    let may_be_here = survey.own().declared.contains(me)
-        && twins.next().is_none()
-        && cluster.members.iter().all(|(id, it)| !it.peer_urls.contains(me) || is_found(*id));
-    // Silent voters may have writes that an old copy and a lagging member would outvote.
-    let has_moved_me = |flags: &Peers| {
-        flags.contains(me) && flags.iter().all(|url| informed.lists_at(own.id, url) != Some(true))
-    };
-    let found = || cluster.voters().filter_map(|(id, _)| locate(survey, id));
-    let told = found().filter(|(url, _)| has_moved_me(&survey.reports[*url].declared)).count();
-    let voters = cluster.voters().count();
-    // A copy of a sole voter agrees with itself, and would lead the original's learners.
-    let is_agreed =
-        (found().count() == voters || told >= majority(voters)) && survey.reports.len() > 1;
-    // A peer whose flags share no URL with these may be a clone's source. Of two voters, neither can be outvoted.
-    let is_apart = |it: &Report| voters != 2 && it.declared.is_disjoint(&survey.own().declared);
-    let objects = |it: &Report| it.may_be_led() || is_apart(it);
-    !may_be_here || !is_agreed || others().any(|(url, _)| objects(&survey.reports[url]))
+    match wait_for_leader(survey) {
+        _ if twins.next().is_some() => Some(Wait::Misplaced),
+        _ if is_confirmed || mutant!(CopyPassesForMove) => None,
+        Wait::Election => Some(Wait::Update(own.id, me.clone())),
+        Wait::Quorum => Some(Wait::Misplaced),
+        wait => Some(wait),
+    }
+}
+
+/// Whether a member waits at a URL that the `informed` one does not list. It reports a commit index once it runs.
+pub(super) fn is_unconfirmed(informed: &Running, (url, member): (&String, &Running)) -> bool {
+    member.commit == Index(0) && informed.lists_at(member.id, url) == Some(false)
 }
 
 /// Where a member answers: at a URL that is listed for it, or else at one that its own flags declare.
@@ -55,7 +49,7 @@ pub(super) fn locate(survey: &Survey, id: NodeId) -> Option<(&String, &Running)>
     listed.or_else(|| answers().find(|(url, _)| survey.reports[*url].declared.contains(*url)))
 }
 
-/// A change of a member's peer URL.
+/// A change of a member's peer URL to the one at which it already runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Relocation {
     /// The member.
@@ -75,9 +69,9 @@ impl Relocation {
             let (url, found) = locate(survey, *id)?;
             let is_taken = members.values().any(|it| it.peer_urls.contains(url));
             // After `member update` a member serves at its old URL until it restarts.
-            let is_updated = found.leader != NodeId::NONE
-                && desired.is_some_and(|it| it.peers.contains(url) && !it.includes(member));
-            (!is_taken && !is_updated).then(|| Relocation {
+            let is_updated =
+                desired.is_some_and(|it| it.peers.contains(url) && !it.includes(member));
+            (found.leader != NodeId::NONE && !is_taken && !is_updated).then(|| Relocation {
                 id: *id,
                 url: url.clone(),
                 desired: desired
@@ -105,7 +99,10 @@ impl Routes {
         self.found.retain(|id, _| informed.is_some_and(|it| it.cluster.members.contains_key(id)));
         let place = |(url, report): (&String, &Report)| match &report.stage {
             MemberStage::Empty { id, .. } => Some((*id, url.clone())),
-            MemberStage::Running(it) => Some((it.id, locate(survey, it.id)?.0.clone())),
+            MemberStage::Running(it) => {
+                let found @ (url, _) = locate(survey, it.id)?;
+                (!is_unconfirmed(informed?, found)).then(|| (it.id, url.clone()))
+            }
             MemberStage::Damaged | MemberStage::Recovering => None,
         };
         self.found.extend(survey.reports.iter().filter_map(place));

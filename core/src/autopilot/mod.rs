@@ -46,7 +46,7 @@ pub use desired_membership::{DesiredMembership, Peers};
 pub use health::{Health, best_survivor, wait_for_leader};
 pub use leader::{Autopilot, Removal, Step};
 #[doc(hidden)]
-pub use location::{Relocation, Routes, is_misplaced};
+pub use location::{Relocation, Routes, wait_for_place};
 #[doc(hidden)]
 pub use quarantine::{CopyLabel, QuarantineReason, may_restore_copy};
 pub use report::{MemberStage, Report, Running, Survey};

@@ -106,7 +106,7 @@ fn outranks(survey: &Survey, member: &Running, other: &Running) -> bool {
     Precedence::of(survey, member, other) >= Precedence::of(survey, other, member)
 }
 
-fn descends(new: &Running, old: &Running, by: Descent) -> bool {
+pub(super) fn descends(new: &Running, old: &Running, by: Descent) -> bool {
     [NodeId(old.cluster.id), old.id]
         .into_iter()
         .any(|id| new.cluster.removed.contains(&by.mark(id)))
@@ -124,16 +124,16 @@ fn quorum(member: &Running) -> usize {
 }
 
 /// The members of other clusters that share a history or hosts with this member's. A predecessor is left to its
-/// [`Standing`](super::Standing). So is a successor without a mark: an earlier release may have restored it.
+/// [`Standing`](super::Standing), unless it serves beside a successor that an earlier release may have restored.
 fn rivals<'a>(
     survey: &'a Survey,
     own: &Running,
 ) -> impl Iterator<Item = (&'a String, &'a Running)> {
-    let succeeds =
+    let replaces =
         |new: &Running, old: &Running| new.cluster.removed.contains(&NodeId(old.cluster.id));
     survey.running().filter(|(_, it)| it.cluster.id != own.cluster.id).filter(move |(_, it)| {
         let [ours, theirs] = [Precedence::of(survey, own, it), Precedence::of(survey, it, own)];
-        let is_settled = succeeds(own, it) || succeeds(it, own) && !theirs.is_ordered;
+        let is_settled = replaces(own, it) && (ours.is_ordered || it.leader == NodeId::NONE);
         !is_settled && [ours, theirs].iter().any(|it| it.is_ordered || it.is_source || it.has_claim)
     })
 }

@@ -4,7 +4,8 @@
 //! wait, and a live quorum, which holds the replacement, makes it give them up. A restored cluster has no say: it does
 //! not count the members of its backup as removed.
 
-use super::{MemberStage, Report, Running, Survey, Wait, majority, wait_for_leader};
+use super::split::descends;
+use super::{Descent, MemberStage, Report, Running, Survey, Wait, majority, wait_for_leader};
 use crate::types::NodeId;
 use alloc::string::String;
 
@@ -21,7 +22,8 @@ pub enum Standing<'a> {
     Removed(&'a String),
     /// This leader and its quorum have succeeded its cluster, by a recovery.
     Replaced(&'a String),
-    /// This peer has succeeded its cluster, whose majority was not lost after all, and may have newer writes.
+    /// This peer has succeeded its cluster, which may have newer writes: its majority was not lost after all, or
+    /// the successor may be a backup.
     Contested(&'a String),
     /// Its files were copied from another place, as this peer shows.
     Copied(&'a String),
@@ -57,8 +59,11 @@ impl<'a> Standing<'a> {
             leader.cluster.voters().count() > 1
                 || report.declared.iter().all(|url| survey.reports.contains_key(url))
         };
+        // Up to version 0.3.0 a restore also removed its source, and left no mark that tells it from a recovery.
+        let is_marked = |(_, it)| Descent::ALL.into_iter().any(|by| descends(it, own, by));
         match is_proven(&survey.reports[url]) {
             true if leader.cluster.id == own.cluster.id => Standing::Removed(url),
+            true if !survey.fellows(leader).any(is_marked) => Standing::Contested(url),
             true if is_proven(survey.own()) => Standing::Replaced(url),
             _ => Standing::Disputed(url),
         }
@@ -87,7 +92,7 @@ impl RecoveryWatch {
             core::mem::replace(&mut self.had_majority, wait_for_leader(survey) == Wait::Election);
         let is_foreign = |url: &String| survey.fellows(own).all(|(at, _)| at != url);
         match Standing::of(survey) {
-            Standing::Disputed(url) | Standing::Replaced(url)
+            Standing::Disputed(url) | Standing::Replaced(url) | Standing::Contested(url)
                 if had_majority && is_foreign(url) =>
             {
                 Standing::Contested(url)
@@ -96,7 +101,9 @@ impl RecoveryWatch {
                 self.recovering = None;
                 Standing::Confirmed
             }
-            Standing::Disputed(url) if self.recovering.as_ref() == Some(url) => {
+            Standing::Disputed(url) | Standing::Contested(url)
+                if self.recovering.as_ref() == Some(url) =>
+            {
                 match survey.reports[url].running() {
                     Some(it) if it.cluster.id == own.cluster.id => Standing::Disputed(url),
                     Some(it) if it.cluster.voters().count() > 1 => Standing::Disputed(url),

@@ -4,7 +4,9 @@
 //! for an id. `lost` is a listed voter whose place has drawn a new id, `empty` an unlisted place, and `silent` an
 //! unlisted one that does not answer. More follows after a `+`; `=5` is the size that the place declares.
 
+mod advice;
 mod desired;
+mod hosts;
 mod location;
 mod proof;
 mod split;
@@ -62,7 +64,7 @@ fn survey(places: &str, me: u64, size: u64) -> Survey {
                     ..cluster.clone()
                 },
                 leader: leader.map_or(NodeId::NONE, |(place, _)| NodeId(*place)),
-                commit: Index(50),
+                commit: Index(if has(words, "starting") { 0 } else { 50 }),
                 applied: Index(if has(words, "behind") { 10 } else { 50 }),
                 last: (Term(if has(words, "newer") { 3 } else { 2 }), Index(50 + place)),
                 revision: 1,

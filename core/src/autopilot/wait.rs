@@ -1,5 +1,6 @@
 //! What a member waits for, and what an operator can do about it.
 
+use crate::types::NodeId;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -57,10 +58,14 @@ pub enum Wait {
     Proof(String),
     /// All who answer are empty, but this peer had data when it last answered.
     Survivor(String),
-    /// The cluster lists the member at another peer URL.
+    /// The member has a twin, or is at a new peer URL and finds no majority.
     Misplaced,
     /// The member that serves here is listed at another peer URL.
     Restart(String),
+    /// The cluster has a quorum, and does not list this member at this URL.
+    Update(NodeId, String),
+    /// The cluster has a quorum only with the members that wait at these new URLs.
+    Confirmation(Vec<String>),
 }
 
 impl fmt::Display for Wait {
@@ -77,8 +82,8 @@ impl fmt::Display for Wait {
                 "{url} to be configured with the same {size} members: start it with the same \
                  --autopilot-peers and --autopilot-size"
             ),
-            Wait::Founder(url) => write!(f, "{url} to bootstrap the cluster"),
-            Wait::Callers => f.write_str("calls from an earlier cluster, before bootstrapping a new one"),
+            Wait::Founder(url) => write!(f, "{url} to bootstrap the cluster: `etcdctl autopilot status` shows what it needs"),
+            Wait::Callers => f.write_str("calls from an earlier cluster, before bootstrapping a new one: that takes seconds"),
             Wait::SameId(url) => write!(f, "{url}, whose directory is a copy of another one: empty it"),
             Wait::SingleConsent => f.write_str(
                 "opt-in to bootstrap a single-member cluster: if no data was lost, start with \
@@ -106,7 +111,8 @@ impl fmt::Display for Wait {
             ),
             Wait::Replacement(url) => write!(
                 f,
-                "the leader to replace this member: its repair needs {url}, which does not answer"
+                "the leader to replace this member: its repair needs {url}, which does not answer: start \
+                 etcd there"
             ),
             Wait::Quorum => f.write_str(
                 "a quorum: check that the other members run and that their peer URLs can be reached; only if \
@@ -116,11 +122,14 @@ impl fmt::Display for Wait {
                 f,
                 "{url} to recover the cluster: if it is lost too, restart the members that are left"
             ),
-            Wait::Election => f.write_str("the election of a leader"),
-            Wait::Healthy => f.write_str(
-                "a quorum of the voters to be healthy and caught up: see `etcdctl endpoint health --cluster`",
+            Wait::Election => f.write_str(
+                "the election of a leader: if none follows, let the members reach each other's peer URLs",
             ),
-            Wait::CatchUp(url) => write!(f, "{url} to catch up"),
+            Wait::Healthy => f.write_str(
+                "a quorum of the voters to be healthy and caught up: restart those that `etcdctl endpoint \
+                 health --cluster` keeps reporting",
+            ),
+            Wait::CatchUp(url) => write!(f, "{url} to catch up: if it does not, read its log and restart it"),
             Wait::Drain(url) => write!(
                 f,
                 "{url} to drain its clients: that takes a minute if all members that stay have new \
@@ -144,8 +153,19 @@ impl fmt::Display for Wait {
             ),
             Wait::Misplaced => f.write_str(
                 "its cluster to list this member at its new peer URL: if it has moved, put that URL into \
-                 --autopilot-peers and start the other members with it, or run `etcdctl member update`; if they are \
-                 lost, run `etcdctl autopilot recover`; if it is a copy, empty its data directory",
+                 --autopilot-peers, stop its original and start the other members; if they are lost, run \
+                 `etcdctl autopilot recover`; if it is a copy, empty its data directory",
+            ),
+            Wait::Update(id, url) => write!(
+                f,
+                "its cluster to list this member at its new peer URL: if it has moved, run `etcdctl member \
+                 update {id} --peer-urls={url}`; if it is a copy, empty its data directory"
+            ),
+            Wait::Confirmation(urls) => write!(
+                f,
+                "confirmation that members have moved to {}: if so, run `etcdctl autopilot recover`; if they \
+                 are copies, stop them and start the originals",
+                urls.join(", ")
             ),
             Wait::Restart(url) => write!(
                 f,

@@ -16,8 +16,8 @@ use super::{
 };
 use crate::autopilot::{
     self, Admission, Bootstrap, MemberStage, Peers, QuarantineReason, Standing, Survey, admission,
-    ahead_of_own_log, best_survivor, has_replacement, is_misplaced, may_restore_copy,
-    rival_at_start, wait_for_leader,
+    ahead_of_own_log, best_survivor, has_replacement, may_restore_copy, rival_at_start,
+    wait_for_leader, wait_for_place,
 };
 use crate::rng::Rng;
 use crate::types::{NodeId, Term};
@@ -66,6 +66,7 @@ pub struct StartMachine {
     has_imported: bool,
     has_installed: bool,
     has_consent: bool,
+    is_move_confirmed: bool,
     /// The quarantined copy that an operator wants back.
     wanted_copy: Option<u32>,
     /// The peer that has said that the files are not wanted.
@@ -97,6 +98,7 @@ impl StartMachine {
             has_imported: false,
             has_installed: false,
             has_consent: false,
+            is_move_confirmed: false,
             wanted_copy: None,
             witness: None,
             rival: None,
@@ -117,6 +119,11 @@ impl StartMachine {
     /// An operator wants a new cluster of the files with which this member waits. The next survey decides.
     pub fn request_recovery(&mut self) {
         self.has_consent = true;
+    }
+
+    /// An operator says that this member has moved here, and is no copy. The next survey decides.
+    pub fn confirm_move(&mut self) {
+        self.is_move_confirmed = true;
     }
 
     /// Takes the result of the last action. Returns the next one, until that is to run or to refuse.
@@ -323,7 +330,7 @@ impl StartMachine {
             Standing::Replaced(leader) if self.stage != StartStage::Yielded => {
                 (REPLACED, QuarantineReason::Replaced, leader)
             }
-            // Its cluster has served beside the recovered one, so the operator chooses.
+            // Its cluster may have writes that nobody has given up, so the operator chooses.
             Standing::Replaced(peer) | Standing::Contested(peer) => {
                 self.rival = Some(peer.clone());
                 return self.wait_with_files(survey, autopilot::Wait::TwoClusters);
@@ -339,7 +346,7 @@ impl StartMachine {
     }
 
     fn wait_with_files(&mut self, survey: &Survey, reason: impl ToString) {
-        self.has_consent = false;
+        (self.has_consent, self.is_move_confirmed) = (false, false);
         self.plan.push_back(Announce(Some(survey.own().stage.clone())));
         self.wait(reason);
     }
@@ -349,8 +356,10 @@ impl StartMachine {
         let recovers = self.has_consent && best_survivor(survey) == Some(&survey.me);
         if self.rival.is_some() || self.stage == StartStage::Yielded && !has_listened {
             self.wait_with_files(survey, autopilot::Wait::TwoClusters);
-        } else if is_misplaced(survey) && !recovers {
-            self.wait_with_files(survey, autopilot::Wait::Misplaced);
+        } else if let Some(wait) = wait_for_place(survey, self.is_move_confirmed)
+            && !recovers
+        {
+            self.wait_with_files(survey, wait);
         } else if self.member.is_corrupt && self.may_repair() {
             self.on_damage(CORRUPT.into());
         } else if !self.has_consent {

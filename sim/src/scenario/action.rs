@@ -226,6 +226,8 @@ actions! {
     UpdateMember(this: Target) = "update-member _", on AUTOPILOT;
     /// Restart these members without the autopilot, or with it again.
     ToggleAutopilot(these: Target) = "toggle-autopilot _", on AUTOPILOT;
+    /// Start a neighbour on this member's last `copy-disk`, with the flags of a move, until `heal`. It must not run.
+    StartStaleClone(of: Target) = "start-stale-clone _", on AUTOPILOT;
 }
 
 /// The knobs that are read throughout a run, and so can be changed during it.

@@ -113,6 +113,7 @@ impl Walk {
             | Action::StartNeighbour
             | Action::StartRestoredCopy
             | Action::StartClone(_)
+            | Action::StartStaleClone(_)
             | Action::StartTwin(_)
             | Action::StartWebServer
             | Action::StartNewHost

@@ -111,6 +111,7 @@ impl World {
             | Action::StartNeighbour
             | Action::StartRestoredCopy
             | Action::StartClone(_)
+            | Action::StartStaleClone(_)
             | Action::StartTwin(_)
             | Action::StartWebServer
             | Action::StartNewHost

@@ -36,7 +36,7 @@ pub(crate) enum AutopilotCommand {
                             has a\nhealthy quorum, and 11 if it has none."
     )]
     Status,
-    /// Rebuilds the cluster from the most up-to-date survivor, after the majority has lost its data
+    /// Rebuilds the cluster from its best survivor if the majority is lost, or confirms that it has moved
     Recover(recover::PeerRequest),
     /// Lists, restores and deletes quarantined data
     Quarantine {

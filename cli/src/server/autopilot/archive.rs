@@ -25,7 +25,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, thread};
+use std::{fmt, fs, thread};
 use tokio::sync::oneshot;
 
 /// How long to wait for a process that writes the snapshot.
@@ -120,10 +120,21 @@ impl StoredBackups {
         })
     }
 
-    /// A store lists a missing directory as empty, but its share may not be mounted yet.
+    /// A store lists a missing directory or a bare mount point as empty, but its share may not be mounted yet.
     async fn list_own(&self) -> Result<Vec<ArchivedCluster>, ExitError> {
-        if let StorageUrl::File(path) = StorageUrl::parse(&self.url)?
-            && matches!(path.try_exists(), Ok(false))
+        let StorageUrl::File(path) = StorageUrl::parse(&self.url)? else {
+            return self.clusters(&self.url).await;
+        };
+        if let [Ok(wanted), Ok(mounted)] =
+            ["/etc/fstab", "/proc/self/mounts"].map(fs::read_to_string)
+            && let Some(share) = missing_mount(&path, &wanted, &mounted)
+        {
+            return Err(ExitError::new(format!(
+                "{0} is not mounted: run `mount {0}`, or remove it from /etc/fstab",
+                share.display()
+            )));
+        }
+        if matches!(path.try_exists(), Ok(false))
             && (self.expects_data
                 || !path.ancestors().find(|it| it.exists()).is_some_and(is_mounted))
         {
@@ -215,6 +226,20 @@ impl StoredBackups {
     }
 }
 
+/// A mount point at or above a path that is `wanted` but not `mounted`. Both are tables in the format of fstab.
+fn missing_mount(path: &Path, wanted: &str, mounted: &str) -> Option<PathBuf> {
+    let lists = |table: &str, dir: &Path| {
+        let entries = table.lines().filter(|line| !line.trim_start().starts_with('#'));
+        let mut points = entries.filter_map(|line| line.split_whitespace().nth(1));
+        points.any(|point| Path::new(&point.replace("\\040", " ")) == dir)
+    };
+    // In a chroot, the root is not among the mounts.
+    path.ancestors().filter(|dir| dir.parent().is_some()).find_map(|dir| {
+        let real = dir.canonicalize().unwrap_or_else(|_| dir.into());
+        ((lists(wanted, dir) || lists(wanted, &real)) && !lists(mounted, &real)).then_some(real)
+    })
+}
+
 /// Whether a directory is more than a bare mount point: it has entries, or a file system of its own.
 fn is_mounted(dir: &Path) -> bool {
     #[cfg(unix)]
@@ -239,7 +264,6 @@ mod tests {
     use super::*;
     use futures_lite::future::block_on;
     use keel_core::archive::cluster_folder;
-    use std::fs;
 
     fn count(archive: &Path) -> Result<usize, String> {
         let (source, expects_data, identities, data_dir) = Default::default();
@@ -267,6 +291,21 @@ mod tests {
             fs::create_dir_all(&folder).expect("there is room");
             fs::write(folder.join("object"), "").expect("there is room");
             assert_eq!(count(&archive), Ok(clusters), "{folder:?}");
+        }
+    }
+
+    #[test]
+    fn a_share_in_fstab_must_be_mounted() {
+        let fstab = "/dev/a / ext4\n#nas:/ /old nfs\nnas:/ /my\\040share/ nfs\n";
+        for (archive, mounted, missing) in [
+            ("/my share", "", Some("/my share")),
+            ("/my share/etcd", "", Some("/my share")),
+            ("/my share", "nas:/ /my\\040share nfs4", None),
+            ("/my shares", "", None),
+            ("/old", "", None),
+        ] {
+            let found = missing_mount(Path::new(archive), fstab, mounted);
+            assert_eq!(found, missing.map(PathBuf::from), "{archive}");
         }
     }
 

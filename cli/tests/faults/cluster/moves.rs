@@ -1,6 +1,7 @@
 //! Members with the autopilot follow their hosts to new peer URLs. Where they wait, the tests take their advice.
 
 use keel_testing::autopilot::{Places, Writer};
+use keel_testing::wait::such_that;
 use keel_testing::{block_on, files};
 
 /// A named cluster with some writes, and as many spare places.
@@ -36,15 +37,50 @@ fn members_keep_their_ids_at_new_urls_all_at_once_and_one_at_a_time() {
         places.start(0);
         places.waits_for(0, "start the other members").await;
         (1..3).for_each(|nth| places.start(nth));
+        let names_all =
+            |text: &str| places.launches[..3].iter().all(|it| text.contains(&it.peer_url()));
+        places.shows(0, "all wait for a confirmation", |page| names_all(&page.activity)).await;
+        places.wait_for_output(0, "autopilot recover", "members at new peer URLs").await;
+        assert!(!places.answers(0, "/readyz"));
+        places.wait_for_output(0, "autopilot recover --yes", "tolerates").await;
         assert_eq!(ids(&places).await, before);
 
         (0..3).for_each(|nth| readdress(&mut places, nth));
-        let update =
-            format!("member update {} --peer-urls={}", before[2], places.launches[2].peer_url());
-        places.wait_for_output(0, &update, "updated").await;
-        places.roll(0..3).await;
+        let updates = [0, 1, 2].map(|nth| {
+            format!("member update {} --peer-urls={}", before[nth], places.launches[nth].peer_url())
+        });
+        places.wait_for_output(0, &updates[2], "updated").await;
+        places.roll(2..3).await;
+        for nth in [1, 0] {
+            places.stop(nth).await;
+            places.start(nth);
+            places.waits_for(nth, &updates[nth]).await;
+            places.wait_for_output(2, &updates[nth], "updated").await;
+            places.until("it is back", || places.answers(nth, "/readyz")).await;
+        }
         assert_eq!(ids(&places).await, before);
         writer.check(&places).await;
+    });
+}
+
+#[test]
+fn leases_are_renewed_at_a_leader_that_has_not_moved_to_its_listed_url_yet() {
+    block_on(async {
+        let mut places = Places::new(3, 2);
+        let page = places.start_all().await;
+        let leader = usize::from(places.listed(&page, 1).1 == "leader");
+        let (id, url) = (places.listed(&page, leader).0, places.launches[2].peer_url());
+        let follower = 1 - leader;
+        places
+            .wait_for_output(follower, &format!("member update {id} --peer-urls={url}"), "updated")
+            .await;
+        let grant =
+            || such_that(places.ctl(&[follower], "lease grant 600"), |it| it.status.success());
+        let granted = places.until("a lease is granted", grant).await.stdout;
+        let lease = granted.split(' ').nth(1).expect("its id is printed");
+        for command in ["keep-alive --once", "timetolive"] {
+            places.wait_for_output(follower, &format!("lease {command} {lease}"), "TTL(600").await;
+        }
     });
 }
 

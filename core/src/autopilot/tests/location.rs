@@ -28,39 +28,57 @@ fn step_after(survey: &Survey, seconds: u64) -> Step {
 }
 
 #[test]
-fn a_moved_member_waits_for_its_leader_or_for_a_majority() {
-    for (places, me, size, waits) in [
-        ("voter gone+moved gone", 1, 3, false),
-        ("voter+moved leader voter", 1, 3, true),
-        ("voter+moved gone gone", 1, 3, true),
-        ("voter+moved voter+moved gone", 1, 3, false),
-        ("voter voter voter+moved", 3, 2, true),
-        ("voter+moved", 1, 1, false),
-        ("voter+moved learner+gone", 1, 2, true),
+fn a_moved_member_waits_for_an_operator() {
+    let confirmation =
+        |places: &[u64]| Some(Wait::Confirmation(places.iter().copied().map(url).collect()));
+    for (places, me, size, wait) in [
+        ("voter gone+moved gone", 1, 3, None),
+        ("new leader voter", 1, 3, Some(Wait::Update(NodeId(1), url(1)))),
+        ("new gone gone", 1, 3, Some(Wait::Misplaced)),
+        ("new new gone", 1, 3, confirmation(&[1, 2])),
+        ("new new new", 1, 3, confirmation(&[1, 2, 3])),
+        ("gone voter=2 new", 3, 3, confirmation(&[3])),
+        ("voter voter new", 3, 2, Some(Wait::Update(NodeId(3), url(3)))),
+        ("new", 1, 1, None),
+        ("new", 1, 2, confirmation(&[1])),
+        ("new learner+gone", 1, 1, confirmation(&[1])),
     ] {
-        assert_eq!(is_misplaced(&after_move(places, me, size)), waits, "{places}");
+        let survey = after_move(&places.replace("new", "voter+moved+starting"), me, size);
+        assert_eq!(wait_for_place(&survey, false), wait, "{places}");
+        assert_eq!(wait_for_place(&survey, true), None, "{places}");
     }
 }
 
 #[test]
-fn a_copy_makes_no_majority_with_a_member_that_was_not_told_of_a_move() {
-    for (places, waits) in
-        [("gone voter=2 voter+moved", true), ("voter=2 voter=2 voter+moved", false)]
-    {
-        assert_eq!(is_misplaced(&after_move(places, 3, 3)), waits, "{places}");
-    }
+fn no_confirmation_lets_a_copy_run_beside_its_original() {
+    let mut survey = survey("gone gone voter copy+starting", 4, 4);
+    running_at(&mut survey, 4).id = NodeId(3);
+    assert_eq!(wait_for_place(&survey, true), Some(Wait::Misplaced));
 }
 
 #[test]
 fn copies_do_not_outvote_a_member_of_their_source() {
-    let mut survey = after_move("voter+moved voter+moved voter", 1, 2);
-    assert!(!is_misplaced(&survey));
-    survey.reports.get_mut(&url(3)).expect("it answers").declared = desired([11, 12, 3]).peers;
-    assert!(is_misplaced(&survey));
+    let mut survey = after_move("voter+moved+starting voter+moved+starting voter", 1, 2);
+    assert_eq!(best_survivor(&survey), None);
+    running_at(&mut survey, 3).applied = Index(53);
+    assert_eq!(wait_for_place(&survey, false), Some(Wait::Misplaced));
+    assert_eq!(best_survivor(&survey), Some(&url(3)));
 }
 
 #[test]
-fn the_leader_lists_a_member_where_it_answers_but_not_its_copy() {
+fn a_cluster_of_one_takes_its_running_copy_for_a_stranger() {
+    let (mut survey, ours) = (survey("leader copy", 1, 1), Deployment::named("ours"));
+    let copy = running_at(&mut survey, 2);
+    (copy.id, copy.cluster.members) = (NodeId(1), successor(NodeId(1), &url(2)));
+    assert!(ours.is_stranger(
+        (&survey.me, survey.own()),
+        (&url(2), &survey.reports[&url(2)]),
+        Some(&ours)
+    ));
+}
+
+#[test]
+fn the_leader_lists_a_member_where_it_runs_but_not_its_copy() {
     let found =
         Relocation::next(&after_move("leader voter voter+moved", 1, 3), Some(&desired([1, 2, 13])));
     assert_eq!(
@@ -75,6 +93,8 @@ fn the_leader_lists_a_member_where_it_answers_but_not_its_copy() {
         let mut survey = survey(places, 1, 3);
         running_at(&mut survey, 4).id = NodeId(3);
         assert_eq!(Relocation::next(&survey, None).is_some(), is_listed, "{places}");
+        running_at(&mut survey, 4).leader = NodeId::NONE;
+        assert_eq!(Relocation::next(&survey, None), None, "{places}, while it waits");
     }
 }
 
@@ -113,8 +133,13 @@ fn one_hosts_flags_take_only_a_vacant_or_dead_place() {
 #[test]
 fn raft_dials_only_urls_that_are_declared_or_have_answered() {
     let mut routes = Routes::default();
-    routes.observe(&after_move("voter voter+moved gone+moved gone voter", 1, 4));
-    for (id, listed, dialled) in [(2, 12, Some(2)), (3, 13, None), (4, 4, Some(4)), (5, 5, Some(5))]
+    routes.observe(&after_move(
+        "voter voter+moved gone+moved gone voter voter+moved+starting=6",
+        1,
+        4,
+    ));
+    for (id, listed, dialled) in
+        [(2, 12, Some(2)), (3, 13, None), (4, 4, Some(4)), (5, 5, Some(5)), (6, 16, None)]
     {
         assert_eq!(
             routes.urls(NodeId(id), &[url(listed)]),

@@ -46,8 +46,8 @@ fn only_a_live_quorum_replaces_a_cluster_without_a_leader() {
         let mut survey = survey(places, 1, places.split(' ').count() as u64);
         let id = |place: &u64| NodeId(DRAWN + place);
         let members = voters.iter().flat_map(|it| successor(id(it), &url(*it))).collect();
-        let cluster =
-            Cluster { id: 8, members, removed: [NodeId(CLUSTER)].into(), ..Cluster::default() };
+        let removed = [NodeId(CLUSTER), Descent::Recovery.mark(NodeId(CLUSTER))].into();
+        let cluster = Cluster { id: 8, members, removed, ..Cluster::default() };
         for place in voters {
             if survey.reports.contains_key(&url(*place)) {
                 let it = running_at(&mut survey, *place);
@@ -86,7 +86,7 @@ fn a_volume_that_was_cloned_into_another_deployment_does_not_run() {
     let mut survey = survey("leader voter gone clone", 4, 3);
     running_at(&mut survey, 4).id = NodeId(3);
     survey.reports.get_mut(&url(4)).expect("it asks").declared = (4..=6).map(url).collect();
-    assert!(is_misplaced(&survey));
+    assert!(wait_for_place(&survey, false).is_some());
     // Nor does it count the source's members towards a majority.
     let (own, source) = ((&survey.me, survey.own()), (&url(1), &survey.reports[&url(1)]));
     for stated in [Deployment::named("source"), Deployment::unnamed("m1")] {

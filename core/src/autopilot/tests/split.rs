@@ -116,3 +116,19 @@ fn neither_size_nor_flags_put_an_empty_cluster_before_one_with_data() {
         assert_eq!(must_yield(&survey), Some(&url(1)), "{places}");
     }
 }
+
+#[test]
+fn what_an_earlier_release_may_have_restored_takes_no_files_and_serves_beside_no_source() {
+    for (places, standing, stop) in [
+        ("a:123 - - b:45* b:45*", "Contested", [true, false]),
+        ("a:123* a:123* a:123* b:45* b:45*", "Confirmed", [false, true]),
+    ] {
+        let mut survey = split(places);
+        for place in [4, 5] {
+            running_at(&mut survey, place).cluster.removed = [NodeId(b'a'.into())].into();
+        }
+        assert!(format!("{:?}", Standing::of(&survey)).starts_with(standing), "{places}");
+        let stops = |me| must_yield(&Survey { me: url(me), ..survey.clone() }).is_some();
+        assert_eq!([1, 4].map(stops), stop, "{places}");
+    }
+}

@@ -10,6 +10,10 @@ pub const STATUS_PATH: &str = "/autopilot";
 /// the page shows it. It responds with 202, or with 409 and the reason.
 pub const RECOVER_PATH: &str = "/autopilot/recover";
 
+/// The same request to this path lets a member that waits at a new peer URL run there.
+#[doc(hidden)]
+pub const CONFIRM_MOVE_PATH: &str = "/autopilot/confirm-move";
+
 /// A POST to this path of a peer port makes a new cluster of the quarantined copy whose number is the body.
 #[doc(hidden)]
 pub const RESTORE_COPY_PATH: &str = "/autopilot/quarantine/restore";
@@ -31,6 +35,9 @@ pub struct DetailedPage {
     pub strangers: Vec<String>,
     /// The copies of all members that answer.
     pub quarantine: Vec<CopyStatus>,
+    /// The new peer URLs at which members wait, if the cluster has a quorum only with them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub moved: Vec<String>,
 }
 
 /// A quarantined copy. What is unknown is empty or zero.

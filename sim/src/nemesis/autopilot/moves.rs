@@ -13,6 +13,8 @@ impl Author {
         } else if self.random.happens(300) {
             let member = self.any();
             self.act(Action::StartClone(member));
+        } else if self.size > 1 && self.random.happens(600) {
+            self.start_stale_clone();
         }
         for _ in 0..self.random.between(1, 4) {
             match self.random.below(6) {
@@ -39,6 +41,23 @@ impl Author {
         self.write(Episode::Crash);
         self.wait(12);
         self.act(Action::RevertMove);
+    }
+
+    /// While its original is silent, and another member may lag or be down.
+    fn start_stale_clone(&mut self) {
+        let (original, other) = (self.some(1)[0], self.any());
+        self.act(Action::CopyDisk(original));
+        self.act_one_of(&[Action::Kill(other), Action::Heal]);
+        self.wait(4);
+        self.act_one_of(&[Action::Kill(original), Action::Kill(Target::All)]);
+        self.act(Action::StartStaleClone(original));
+        for member in self.some(self.size).into_iter().filter(|it| *it != original) {
+            self.act(Action::Start(member));
+            self.wait(3);
+        }
+        self.act(Action::Start(Target::All));
+        self.wait(4);
+        self.act(Action::Heal);
     }
 
     /// One at a time or all at once. A host that an earlier call has renamed gets its first name back.

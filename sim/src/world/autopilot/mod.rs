@@ -7,8 +7,8 @@
 //!       └─► neighbour ──────────► observer ───► invariants::autopilot
 //! ```
 //!
-//! After the plan all faults end, and an operator does what the status pages ask for, but only where data was lost.
-//! Then the cluster must come to rest at the declared size.
+//! After the plan all faults end, and an operator does what the status pages ask for, but only where data was lost
+//! or moved. Then the cluster must come to rest at the declared size.
 
 mod archive;
 mod moves;
@@ -33,7 +33,7 @@ use archive::Archive;
 use keel_core::autopilot::{Deployment, Peers};
 use keel_core::{Instant, View};
 use keel_server::config::{AutopilotConfig, RootPassword};
-use keel_wire::messages::autopilot::StatusPage;
+use keel_wire::messages::autopilot::{DetailedPage, StatusPage};
 use moves::Destination;
 use neighbour::{Neighbour, NeighbourKind};
 use rollout::Rollout;
@@ -74,6 +74,8 @@ struct Fleet<'a> {
     snapshot: Option<View>,
     neighbour: Option<Neighbour>,
     destination: Option<Destination>,
+    /// When the operator has last looked for members that wait at new URLs.
+    moves_checked: Instant,
     /// The machines that start without the autopilot while they hold a voter.
     without_autopilot: BTreeSet<usize>,
     /// The machine whose disk is set back when the cluster comes to rest.
@@ -102,6 +104,7 @@ impl Fleet<'_> {
             snapshot: None,
             neighbour: None,
             destination: None,
+            moves_checked: Instant(0),
             without_autopilot: BTreeSet::new(),
             pending_revert: None,
             ledger,
@@ -132,13 +135,14 @@ impl Fleet<'_> {
             self.world.run_hosts(end)?;
             self.observe()?;
             self.roll();
+            self.vouch_for_moves();
         }
         Ok(())
     }
 
     fn carry_out(&mut self, action: &Action) {
         use NeighbourKind::{
-            CloneOf, Cluster, NewHost, RestoredCopy, SecondCluster, TwinOf, WebServer,
+            CloneOf, Cluster, NewHost, RestoredCopy, SecondCluster, StaleCloneOf, TwinOf, WebServer,
         };
         self.note_fault(action);
         let ResolvedAction { these, those, .. } =
@@ -172,6 +176,9 @@ impl Fleet<'_> {
             Action::StartWebServer => once(self, &|it| it.deploy_neighbour(WebServer)),
             Action::StartNewHost => once(self, &|it| it.deploy_neighbour(NewHost)),
             Action::StartClone(_) => each(self, &|it, at| it.deploy_neighbour(CloneOf(at))),
+            Action::StartStaleClone(_) => {
+                each(self, &|it, at| it.deploy_neighbour(StaleCloneOf(at)))
+            }
             Action::StartTwin(_) => each(self, &|it, at| it.deploy_neighbour(TwinOf(at))),
             Action::StartSecondCluster => once(self, &|it| it.deploy_neighbour(SecondCluster)),
             Action::MoveToNeighbour => once(self, &Fleet::move_to_neighbour),
@@ -297,6 +304,7 @@ impl Fleet<'_> {
     }
 
     fn heal(&mut self) {
+        self.stop_neighbour_if(|kind| matches!(kind, NeighbourKind::StaleCloneOf(_)));
         self.world.context.addresses.borrow_mut().refresh_names();
         for machine in &self.world.machines {
             machine.power_loss_in.set(None);
@@ -315,10 +323,14 @@ impl Fleet<'_> {
 
     /// The status page of a machine that runs.
     fn page(&self, at: usize) -> Option<StatusPage> {
+        self.details(at).map(|it| it.page)
+    }
+
+    fn details(&self, at: usize) -> Option<DetailedPage> {
         let machine = &self.world.machines[at];
         let config = machine.autopilot.borrow();
         let runs = machine.should_run.get() && !machine.is_stopping.get();
-        config.as_ref().filter(|_| runs).map(|config| config.status.page())
+        config.as_ref().filter(|_| runs).map(|config| config.status.details())
     }
 
     fn come_to_rest(&mut self) -> Result<(), Violation> {

@@ -1,14 +1,16 @@
 //! An operator who renames hosts, turns the autopilot off and on, and moves to a host that has started too early.
 
 use super::Fleet;
+use super::neighbour::NeighbourKind;
 use super::writer::origin;
 use crate::grpc_client::Connection;
 use crate::invariants::Violation;
-use crate::invariants::autopilot::majority;
+use crate::invariants::autopilot::{machine_at, majority};
 use crate::world::addresses::peer_url;
-use crate::world::net::WorldNet;
-use keel_core::Instant;
-use keel_core::autopilot::Peers;
+use crate::world::net::{NEIGHBOUR, WorldNet};
+use keel_core::autopilot::{Peers, Wait};
+use keel_core::{Instant, NodeId};
+use keel_wire::messages::autopilot::{CONFIRM_MOVE_PATH, DetailedPage};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::cluster_client::ClusterClient;
 
@@ -38,11 +40,48 @@ impl Fleet<'_> {
         self.begin_rollout(self.rollout.size);
     }
 
+    /// Runs the commands that renamed members ask for. The operator knows them from clones.
+    pub(super) fn vouch_for_moves(&mut self) {
+        if self.now().since(self.moves_checked) < self.election() * 2 {
+            return;
+        }
+        self.moves_checked = self.now();
+        let pages = (0..self.declared.len()).filter_map(|at| self.details(at));
+        for DetailedPage { page, moved, .. } in pages {
+            if moved.contains(&page.url) && !moved.iter().any(|url| url.contains(NEIGHBOUR)) {
+                self.log(&format!("-- the move to {} is confirmed", page.url));
+                self.request_recovery(machine_at(&page.url), CONFIRM_MOVE_PATH, page.cluster);
+            }
+        }
+        self.update_members_for(Wait::Update);
+    }
+
+    /// Lists each member at its present URL for which a page shows this wait.
+    pub(super) fn update_members_for(&self, wait: fn(NodeId, String) -> Wait) {
+        let (ledger, machines) = (self.ledger.borrow(), || 0..self.declared.len());
+        let leads = |at: &usize| {
+            let handle = self.world.machines[*at].handle.borrow();
+            handle.as_ref().is_some_and(|it| it.status().leader == it.status().id)
+        };
+        let Some((leader, view)) = machines().find(leads).zip(ledger.newest()) else { return };
+        let shown: Vec<_> = machines().filter_map(|at| Some(self.page(at)?.activity)).collect();
+        for (id, member) in &view.cluster.members {
+            let url =
+                self.world.context.addresses.borrow().peer_url(machine_at(&member.peer_urls[0]));
+            if shown.contains(&wait(*id, url.clone()).to_string()) {
+                self.send_update(leader, *id, url);
+            }
+        }
+    }
+
     pub(super) fn update_member(&mut self, at: usize) {
+        let url = peer_url(at, !self.world.context.addresses.borrow().is_renamed(at));
+        self.send_update(at, self.machine(at).id.get(), url);
+    }
+
+    fn send_update(&self, at: usize, id: NodeId, url: String) {
         let net = WorldNet::of_clients(&self.world.context);
-        let url = peer_url(at, !net.context.addresses.borrow().is_renamed(at));
-        let request =
-            pb::MemberUpdateRequest { id: self.machine(at).id.get().0, peer_ur_ls: vec![url] };
+        let request = pb::MemberUpdateRequest { id: id.0, peer_ur_ls: vec![url] };
         self.world.scheduler.spawn_client(async move {
             let Ok(connection) = Connection::open(&net, at).await else { return };
             let result =
@@ -69,7 +108,7 @@ impl Fleet<'_> {
     }
 
     pub(super) fn revert_move(&mut self) {
-        self.stop_second_cluster();
+        self.stop_neighbour_if(|kind| kind == NeighbourKind::SecondCluster);
         if self.destination.take().is_some() {
             (0..self.declared.len()).for_each(|at| self.restart(at));
         }

@@ -4,6 +4,7 @@
 use super::archive::Archive;
 use super::{Fleet, writer};
 use crate::invariants::Violation;
+use crate::invariants::autopilot::machine_at;
 use crate::member::{name, url};
 use crate::world::flags::listen;
 use crate::world::machine::Machine;
@@ -22,6 +23,7 @@ pub(super) enum NeighbourKind {
     Cluster,
     RestoredCopy,
     CloneOf(usize),
+    StaleCloneOf(usize),
     TwinOf(usize),
     WebServer,
     NewHost,
@@ -63,6 +65,11 @@ impl Fleet<'_> {
                 machine.device.replace(self.machine(at).device.borrow().clone());
                 machine.on_process_end(false);
             }
+            (NeighbourKind::StaleCloneOf(at), _) => {
+                let copy = self.machine(at).saved_device.borrow().clone();
+                machine.device.replace(copy.unwrap_or_default());
+                machine.on_process_end(false);
+            }
             _ => {}
         }
         let name = format!("{NEIGHBOUR}-{}", machine.boots.get());
@@ -77,10 +84,9 @@ impl Fleet<'_> {
         serves.then(|| format!("http://{name}:{PEERS}"))
     }
 
-    pub(super) fn stop_second_cluster(&mut self) {
-        if let Some(Neighbour { kind: NeighbourKind::SecondCluster, machine, .. }) = &self.neighbour
-        {
-            self.world.end_process(machine, false);
+    pub(super) fn stop_neighbour_if(&mut self, is_meant: fn(NeighbourKind) -> bool) {
+        if let Some(neighbour) = self.neighbour.as_ref().filter(|it| is_meant(it.kind)) {
+            self.world.end_process(&neighbour.machine, false);
         }
     }
 
@@ -102,11 +108,17 @@ impl Fleet<'_> {
         let (own, peers) = match *kind {
             NeighbourKind::WebServer => return self.world.scheduler.spawn(host, answer_gone(net)),
             NeighbourKind::TwinOf(at) => (url(at, PEERS), self.peers(self.rollout.size)),
+            NeighbourKind::StaleCloneOf(at) => {
+                let others =
+                    self.peers(self.rollout.size).into_iter().filter(|url| machine_at(url) != at);
+                (own.clone(), others.chain([own]).collect())
+            }
             _ => (own.clone(), Peers::from([own])),
         };
         let mut autopilot = self.autopilot_config(peers, archive);
         match kind {
             NeighbourKind::NewHost | NeighbourKind::SecondCluster => autopilot.may_restore = true,
+            NeighbourKind::StaleCloneOf(_) => {}
             _ => autopilot.deployment = Deployment::named(name),
         }
         autopilot.may_found_alone = !matches!(kind, NeighbourKind::TwinOf(_));
@@ -127,6 +139,9 @@ impl Fleet<'_> {
         let view = machine.handle.borrow().as_ref().map(Handle::latest);
         if neighbour.kind == NeighbourKind::NewHost && view.is_some() {
             return Err(stranger("a new host runs a second cluster of the deployment"));
+        }
+        if matches!(neighbour.kind, NeighbourKind::StaleCloneOf(_)) && view.is_some() {
+            return Err(stranger("a stale clone runs in the place of its original"));
         }
         let may_yield =
             matches!(neighbour.kind, NeighbourKind::CloneOf(_) | NeighbourKind::SecondCluster);

@@ -5,7 +5,7 @@ use super::archive::Archive;
 use crate::invariants::autopilot::machine_at;
 use crate::invariants::copies::Holdings;
 use crate::member::name;
-use crate::world::net::{PEERS, WorldNet};
+use crate::world::net::{NEIGHBOUR, PEERS, WorldNet};
 use keel_core::autopilot::Wait;
 use keel_runtime_tokio::net::Net;
 use keel_wire::messages::autopilot::{RECOVER_PATH, RESTORE_COPY_PATH, StatusPage};
@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 pub(super) const PATIENCE: u32 = 8;
 
 impl Fleet<'_> {
-    /// Helps only where data was lost or given up. Everything else is the autopilot's job.
+    /// Helps only where data was lost, moved or given up. Everything else is the autopilot's job.
     pub(super) fn intervene(&mut self) {
         let deployed: Vec<usize> =
             (0..self.declared.len()).filter(|at| self.declared[*at].is_some()).collect();
@@ -31,11 +31,14 @@ impl Fleet<'_> {
         if holders.is_empty() {
             self.begin_anew(&deployed);
         } else if strangers.is_empty() || strangers == holders {
+            let waiting = |wait: Wait| {
+                those(&|at| self.page(at).is_some_and(|it| it.activity == wait.to_string()))
+            };
+            let is_stranded = self.rollout.is_done() && !waiting(Wait::Misplaced).is_empty();
             // The other cluster is gone, which only an operator can know.
-            let has_yielded =
-                |at| self.page(at).is_some_and(|it| it.activity == Wait::TwoClusters.to_string());
-            those(&has_yielded).into_iter().for_each(|at| self.restart(at));
-            if !has_majority {
+            waiting(Wait::TwoClusters).into_iter().for_each(|at| self.restart(at));
+            self.update_members_for(|_, url| Wait::Restart(url));
+            if !has_majority || is_stranded {
                 self.recover();
             }
         } else {
@@ -104,6 +107,9 @@ impl Fleet<'_> {
         let mut pages = (0..self.declared.len()).filter_map(|at| self.page(at));
         let named = pages.find_map(|page| Some((page.best_survivor.clone()?, page)));
         let Some((url, StatusPage { cluster, members, .. })) = named else { return };
+        if url.contains(NEIGHBOUR) {
+            return;
+        }
         let at = machine_at(&url);
         let survivors = members.iter().filter(|member| member.state == "running");
         let revision = survivors.map(|member| member.revision).max().unwrap_or_default();
@@ -116,7 +122,7 @@ impl Fleet<'_> {
         self.request_recovery(at, RECOVER_PATH, cluster);
     }
 
-    fn request_recovery(&self, at: usize, path: &'static str, body: String) {
+    pub(super) fn request_recovery(&self, at: usize, path: &'static str, body: String) {
         let net = WorldNet::of_clients(&self.world.context);
         // The operator's names are right.
         let address = net.context.addresses.borrow().of(at);

@@ -1,5 +1,5 @@
-//! `autopilot recover`: a new cluster of the best survivor. The request goes to its peer port, so that it needs
-//! the peers' credentials: without a quorum nobody can log in.
+//! `autopilot recover`: a new cluster of the best survivor, or the same one if its majority has only moved. The
+//! request goes to the peer port, so that it needs the peers' credentials: without a quorum nobody can log in.
 
 use super::report::{self, known, label, listing, wrapped};
 use super::{best_page, detailed_page, quarantine};
@@ -13,7 +13,8 @@ use keel_tools::connection::TlsFlags;
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::print;
 use keel_wire::messages::autopilot::{
-    CopyStatus, DetailedPage, MemberStatus, RECOVER_PATH, RESTORE_COPY_PATH, StatusPage,
+    CONFIRM_MOVE_PATH, CopyStatus, DetailedPage, MemberStatus, RECOVER_PATH, RESTORE_COPY_PATH,
+    StatusPage,
 };
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
@@ -52,13 +53,14 @@ pub(super) async fn run(
 ) -> Result<(), ExitError> {
     let peers = args.peer_client(client, global.tls())?;
     let details = detailed_page(client).await?;
-    let (best, copy) = source(&details)?;
-    let plan = plan(&details, best, copy, format);
-    match format {
-        // Standard output is left to the result, which a program reads.
-        OutputFormat::Json | OutputFormat::Fields => eprint!("{plan}"),
-        _ => print(plan.as_bytes())?,
+    if !details.moved.is_empty() {
+        show_plan(&move_plan(&details, format), format)?;
+        args.confirm("recover")?;
+        let page = confirm_moves(client, &peers, &details).await?;
+        return print(report::status(&page, format).as_bytes());
     }
+    let (best, copy) = source(&details)?;
+    show_plan(&plan(&details, best, copy, format), format)?;
     args.confirm("recover")?;
     if !args.yes {
         let now = detailed_page(client).await?;
@@ -73,6 +75,41 @@ pub(super) async fn run(
     };
     post(&peers.only(url)?, path, argument).await?;
     print(report::status(&new_cluster(client, &details.page).await?, format).as_bytes())
+}
+
+fn show_plan(plan: &str, format: OutputFormat) -> Result<(), ExitError> {
+    match format {
+        // Standard output is left to the result, which a program reads.
+        OutputFormat::Json | OutputFormat::Fields => eprint!("{plan}"),
+        _ => print(plan.as_bytes())?,
+    }
+    Ok(())
+}
+
+/// Lets the members of the plan run at their new peer URLs, and waits for their leader.
+async fn confirm_moves(
+    client: &CtlClient,
+    peers: &CtlClient,
+    planned: &DetailedPage,
+) -> Result<StatusPage, ExitError> {
+    if detailed_page(client).await?.moved != planned.moved {
+        return Err(ExitError::new("the members have changed meanwhile: run this again"));
+    }
+    for url in &planned.moved {
+        post(&peers.only(url)?, CONFIRM_MOVE_PATH, planned.page.cluster.clone()).await?;
+    }
+    eprintln!("Waiting for the cluster to have a leader.");
+    let began = Instant::now();
+    let election = async {
+        while began.elapsed() < SILENCE_MAX {
+            match best_page(client).await {
+                Ok(page) if page.failure_tolerance.is_some() => return Ok(page),
+                _ => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+        Err(ExitError::new("the members elect no leader: see `etcdctl autopilot status`"))
+    };
+    client.in_explicit_timeout(election).await
 }
 
 impl PeerRequest {
@@ -140,12 +177,6 @@ fn plan(
     format: OutputFormat,
 ) -> String {
     let page = &details.page;
-    let row = |member: &MemberStatus| {
-        let state = plain(member.state.as_bytes());
-        let holds = [known(member.last_term), known(member.last_index), known(member.revision)];
-        [&[label(page, member), state][..], &holds].concat()
-    };
-    let heads = ["MEMBER", "STATE", "LAST TERM", "LAST INDEX", "REVISION"];
     let cluster = plain(page.cluster.as_bytes());
     let best = match copy {
         Some(copy) => {
@@ -172,12 +203,38 @@ fn plan(
         ));
     }
     let effects: String = effects.iter().map(|effect| wrapped(effect)).collect();
-    let mut members = listing(page, format, &heads, row);
+    let mut members = logs(page, format);
     if !details.quarantine.is_empty() {
         members += "\nIn quarantine (see `etcdctl autopilot quarantine restore`):\n";
         members += &quarantine::listing(page, &details.quarantine, OutputFormat::Simple);
     }
     format!("Cluster {cluster} has lost its majority.\n\n{members}\nWith a recovery:\n{effects}\n")
+}
+
+/// What the operator vouches for by confirming a move.
+fn move_plan(DetailedPage { page, moved, .. }: &DetailedPage, format: OutputFormat) -> String {
+    let [cluster, urls] = [page.cluster.clone(), moved.join(", ")].map(|it| plain(it.as_bytes()));
+    let effect =
+        wrapped(&format!("- The members at {urls} run there, and keep their ids and data."));
+    let risk = wrapped(
+        "- If they are copies, what their originals have acknowledged since is lost. Make sure that \
+         no original runs, or starts again.",
+    );
+    let members = logs(page, format);
+    format!(
+        "Cluster {cluster} has members at new peer URLs.\n\n{members}\nWith a recovery:\n{effect}{risk}\n"
+    )
+}
+
+/// How far each member's log reaches.
+fn logs(page: &StatusPage, format: OutputFormat) -> String {
+    let row = |member: &MemberStatus| {
+        let state = plain(member.state.as_bytes());
+        let holds = [known(member.last_term), known(member.last_index), known(member.revision)];
+        [&[label(page, member), state][..], &holds].concat()
+    };
+    let heads = ["MEMBER", "STATE", "LAST TERM", "LAST INDEX", "REVISION"];
+    listing(page, format, &heads, row)
 }
 
 /// Sends a request to a member's peer port.

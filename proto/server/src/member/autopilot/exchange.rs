@@ -16,7 +16,9 @@ use keel_core::autopilot::{Deployment, MemberSettings, MemberStage, Peers, Repor
 use keel_core::members::Cluster;
 use keel_core::{Instant, NodeId};
 use keel_host::{Host, Time};
-use keel_wire::messages::autopilot::{DELETE_COPY_PATH, RECOVER_PATH, RESTORE_COPY_PATH};
+use keel_wire::messages::autopilot::{
+    CONFIRM_MOVE_PATH, DELETE_COPY_PATH, RECOVER_PATH, RESTORE_COPY_PATH,
+};
 use keel_wire::messages::urls;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -56,6 +58,8 @@ pub(in crate::member) struct Exchange {
     pub(super) best_survivor: RefCell<Option<String>>,
     /// Whether an operator has asked for a recovery since.
     pub(super) must_recover: Cell<bool>,
+    /// Whether an operator has confirmed its new peer URL since the last survey.
+    pub(super) is_move_confirmed: Cell<bool>,
     /// Whether the running member has had proof that its cluster has a successor.
     pub(super) is_replaced: Cell<bool>,
     /// Whether it stops serving for another cluster.
@@ -101,6 +105,7 @@ impl Exchange {
             is_drained: Cell::new(false),
             best_survivor: RefCell::default(),
             must_recover: Cell::new(false),
+            is_move_confirmed: Cell::new(false),
             is_replaced: Cell::new(false),
             has_yielded: Cell::new(false),
         }
@@ -203,6 +208,7 @@ impl Exchange {
                         exchange.give_report(request.headers(), client.ip())
                     }
                     (&Method::POST, RECOVER_PATH) => exchange.ask_for_recovery(request).await,
+                    (&Method::POST, CONFIRM_MOVE_PATH) => exchange.confirm_move(request).await,
                     (&Method::POST, RESTORE_COPY_PATH | DELETE_COPY_PATH) => {
                         exchange.change_quarantine(request).await
                     }
@@ -290,6 +296,15 @@ impl Exchange {
                 self.moved.borrow_mut().insert(url.to_owned());
             }
         }
+    }
+
+    async fn confirm_move(&self, request: Request<RequestBody>) -> Response<Body> {
+        let named = read_argument(request).await;
+        if self.report().running().is_none_or(|it| format!("{:x}", it.cluster.id) != named) {
+            return text_response(StatusCode::CONFLICT, "this is no member of the named cluster");
+        }
+        self.is_move_confirmed.set(true);
+        text_response(StatusCode::ACCEPTED, "this member runs at its new peer URL")
     }
 
     async fn ask_for_recovery(&self, request: Request<RequestBody>) -> Response<Body> {

@@ -27,7 +27,8 @@ pub(super) use running::PilotEnd;
 use super::config::{AutopilotConfig, Config};
 use super::links::SharedRoutes;
 use keel_core::autopilot::{
-    Autopilot, DesiredMembership, MemberSettings, Peers, RecoveryWatch, Survey,
+    Autopilot, DesiredMembership, MemberSettings, Peers, RecoveryWatch, Survey, Wait,
+    wait_for_leader,
 };
 use keel_core::members::Cluster;
 use keel_host::{Host, Logger, Time};
@@ -138,7 +139,11 @@ impl Pilot {
             [&self.exchange.copies.statuses.borrow()[..], &self.surveyor.copies].concat();
         quarantine.sort_by(|one, other| one.url.cmp(&other.url));
         let deployment = self.settings.deployment.name().to_owned();
-        self.settings.status.set(DetailedPage { page, deployment, strangers, quarantine });
+        let moved = match wait_for_leader(survey) {
+            Wait::Confirmation(urls) => urls,
+            _ => Vec::new(),
+        };
+        self.settings.status.set(DetailedPage { page, deployment, strangers, quarantine, moved });
     }
 
     /// The time within which every member that knows of this one asks it.

@@ -2,7 +2,7 @@
 
 use super::Pilot;
 use super::exchange::ReportSource;
-use keel_core::autopilot::{MemberSettings, MemberStage, Running, best_survivor, is_misplaced};
+use keel_core::autopilot::{MemberSettings, MemberStage, Running, best_survivor, wait_for_place};
 use keel_core::members::Cluster;
 use keel_core::startup::{StartEvent, StartMachine, StartPhase};
 use keel_core::{Boot, Command, Entry, Instant, NodeId, Payload};
@@ -57,7 +57,7 @@ impl Pilot {
         let has_listened = self.host.time().now().since(opened) >= self.round();
         let survey = self.survey(None).await;
         // Survivors at new peer URLs do not run without a majority, so they take the request here.
-        let survivor = best_survivor(&survey).filter(|_| is_misplaced(&survey));
+        let survivor = best_survivor(&survey).filter(|_| wait_for_place(&survey, false).is_some());
         self.exchange.best_survivor.replace(survivor.cloned());
         self.last_survey = Some(survey.clone());
         StartEvent::Surveyed { survey, has_listened }
@@ -67,6 +67,9 @@ impl Pilot {
     pub(in crate::member) fn pass_requests_to(&self, machine: &mut StartMachine) {
         if let Some(copy) = self.take_requested_copy() {
             machine.request_copy(copy);
+        }
+        if self.exchange.is_move_confirmed.take() {
+            machine.confirm_move();
         }
         if self.exchange.must_recover.take() {
             machine.request_recovery();

@@ -76,10 +76,9 @@ impl<H: Host> LeaderRequester<H> {
         if leader.0 == NodeId::NONE || leader.0 == self.me.member || strange {
             return None;
         }
-        let cluster = self.handle.latest().cluster;
         let body = Bytes::from(leases::encode(wanted.iter().map(|(lease, _)| *lease)));
         let request = PageRequest::new(leases::PATH, body);
-        for url in &cluster.members.get(&leader.0)?.peer_urls {
+        for url in &self.urls(leader.0)? {
             let Ok((status, body)) =
                 self.while_it_leads(leader.0, self.ask(leader.0, url, &request)).await
             else {

@@ -1,5 +1,6 @@
 //! Forwards requests to the leader until there is a response or they time out.
 
+use super::SharedRoutes;
 use super::keep_alives::KeepAliveBatch;
 use crate::Handle;
 use crate::node::{LeaderCall, LeaderRequest, LeaderResponse, ReplyTo};
@@ -33,13 +34,26 @@ pub async fn serve_leader_calls<H: Host>(
     host: H,
     me: PeerIdentity,
     handle: Handle,
+    asks: mpsc::Receiver<LeaderCall>,
+    patience: Duration,
+) {
+    route_leader_calls(host, me, handle, asks, patience, SharedRoutes::default()).await;
+}
+
+/// The same, to where the autopilot finds the leader.
+pub(in crate::member) async fn route_leader_calls<H: Host>(
+    host: H,
+    me: PeerIdentity,
+    handle: Handle,
     mut asks: mpsc::Receiver<LeaderCall>,
     patience: Duration,
+    routes: SharedRoutes,
 ) {
     let asker = Rc::new(LeaderRequester {
         host: host.clone(),
         me,
         handle,
+        routes,
         request_timeout: patience,
         idle: RefCell::default(),
         lookups: Semaphore::new(LOOKUPS_MAX),
@@ -88,6 +102,7 @@ pub(super) struct LeaderRequester<H> {
     pub(super) host: H,
     pub(super) me: PeerIdentity,
     pub(super) handle: Handle,
+    routes: SharedRoutes,
     request_timeout: Duration,
     /// Idle connections, by URL.
     idle: RefCell<BTreeMap<String, Vec<Connection>>>,
@@ -138,8 +153,7 @@ impl<H: Host> LeaderRequester<H> {
         if leader == self.me.member {
             return Some(LeaderResponse::SelfIsLeader);
         }
-        let cluster = self.handle.latest().cluster;
-        for url in &cluster.members.get(&leader)?.peer_urls {
+        for url in &self.urls(leader)? {
             match self.while_it_leads(leader, self.ask(leader, url, request)).await {
                 Ok((status, body)) if (request.is_retried)(status, &body) => {}
                 Ok((status, body)) => return Some(LeaderResponse::Page(status, body)),
@@ -147,6 +161,11 @@ impl<H: Host> LeaderRequester<H> {
             }
         }
         None
+    }
+
+    /// Where to dial a member, if it is listed.
+    pub(super) fn urls(&self, peer: NodeId) -> Option<Vec<String>> {
+        Some(self.routes.urls(peer, &self.handle.latest().cluster.members.get(&peer)?.peer_urls))
     }
 
     pub(super) fn upstream(&self) -> NodeId {

@@ -27,6 +27,7 @@ mod snapshot;
 mod stream_reader;
 
 pub(super) use grpc::GrpcConnection;
+pub(super) use leader_requests::route_leader_calls;
 pub use leader_requests::serve_leader_calls;
 pub(super) use reader_shards::ReaderQueue;
 pub(super) use routes::SharedRoutes;

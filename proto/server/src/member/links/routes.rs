@@ -5,7 +5,7 @@ use keel_core::autopilot::{Routes, Survey};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Clones share the routes. Without the autopilot there are none, and the member list counts.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub(in crate::member) struct SharedRoutes(Arc<Mutex<Option<Routes>>>);
 
 impl SharedRoutes {

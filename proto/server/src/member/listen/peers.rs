@@ -9,7 +9,7 @@ use super::remote_service::RemoteService;
 use crate::member::autopilot::{Exchange, PeerHost};
 use crate::member::config::{Config, LISTEN_PEER, Limits, Listen};
 use crate::member::links::member_list::{MEMBERS_PATH, log_state, write_log_state};
-use crate::member::links::{ReaderQueue, serve_leader_calls};
+use crate::member::links::{ReaderQueue, SharedRoutes, route_leader_calls};
 use crate::member::runtime::{ServerRuntime, Socket};
 use crate::member::service::BoxedService;
 use crate::node::LeaderCall;
@@ -46,6 +46,8 @@ pub(in crate::member) struct PeerServices {
     pub(in crate::member) inputs: mpsc::Sender<PeerInput>,
     /// Requests to the leader.
     pub(in crate::member) leader_calls: mpsc::Receiver<LeaderCall>,
+    /// Where those are sent.
+    pub(in crate::member) routes: SharedRoutes,
     /// One for each further shard, if those serve peers.
     pub(in crate::member) readers: Vec<ReaderQueue>,
     /// The version that the member reports, if that is not its own.
@@ -121,11 +123,14 @@ impl PeerServices {
             initial_peers: introduced,
             inputs,
             leader_calls: asks,
+            routes,
             version,
             ..
         } = self;
         let patience = LEADER_REQUEST_TIMEOUT + config.node.election * 2;
-        host.spawn(serve_leader_calls(host.clone(), me.clone(), handle.clone(), asks, patience));
+        let calls =
+            route_leader_calls(host.clone(), me.clone(), handle.clone(), asks, patience, routes);
+        host.spawn(calls);
         let time = host.time().clone();
         let date = Box::new(move || format_timestamp(time.unix()));
         let answers =

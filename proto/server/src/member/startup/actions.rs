@@ -315,7 +315,8 @@ impl Starter<'_> {
                 if self.kept.is_copy {
                     // It also succeeds the clusters that came after it.
                     let later = self.pilot.iter().flat_map(|pilot| pilot.known_clusters());
-                    Arc::make_mut(&mut state.cluster).removed.extend(later);
+                    let marked = later.flat_map(|id| [id, Descent::Recovery.mark(id)]);
+                    Arc::make_mut(&mut state.cluster).removed.extend(marked);
                 }
                 Descent::Recovery.record(&mut state);
                 self.kept.label.successor = cluster;

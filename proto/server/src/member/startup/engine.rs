@@ -171,7 +171,7 @@ impl Engine {
             patience,
             urls.collect(),
         )
-        .with_routes(routes)
+        .with_routes(routes.clone())
         .with_logger(logger.clone());
         let others = (1..config.shards.get()).filter(|_| has_dedicated_driver(config.shards.get()));
         let readers = others.map(|_| links.add_reader_shard()).collect();
@@ -197,6 +197,7 @@ impl Engine {
             initial_peers: introduced,
             inputs: input_sender,
             leader_calls: asks,
+            routes,
             readers,
             version,
         };

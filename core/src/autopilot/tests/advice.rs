@@ -1,0 +1,143 @@
+//! Every kind of wait is brought about, and its advice is followed to a serving cluster.
+
+use super::hosts::ModelHosts;
+use super::*;
+use crate::archive::ArchiveLabel;
+use crate::startup::{ArchivedCluster, ArchivedSpan, BackupPlace, RestoreRequest, RestoreWait};
+
+/// Pairs a value of each variant with its story. It does not compile if one is missing.
+macro_rules! stories {
+    ($kind:ident: $($variant:ident $(($($value:expr),*))? $({$($field:tt)*})? => $story:expr,)*) => {{
+        let _is_exhaustive = |wait: $kind| match wait { $($kind::$variant { .. } => ()),* };
+        [$(($kind::$variant $(($($value),*))? $({$($field)*})?.to_string(), $story)),*]
+    }};
+}
+
+/// Clusters with the ids 1, 2 and so on, which have written at the same time at other peer URLs.
+fn archive(clusters: &str) -> Vec<ArchivedCluster> {
+    let cluster = |(words, id): (&str, u64)| {
+        let (name, more) = words.split_once('+').unwrap_or((words, ""));
+        let receipt = ArchiveLabel::Restored(RestoreRequest::new("source").receipt);
+        let labels = [ArchiveLabel::of_name(name), ArchiveLabel::of_peer("elsewhere")];
+        let labels = labels.into_iter().chain((more == "restored").then_some(receipt));
+        let end = if more == "live" { 3_600_000 } else { 60_000 };
+        let span = Some(ArchivedSpan { end, ..ArchivedSpan::default() });
+        let labels = labels.filter(|_| name != "unlabelled").collect();
+        ArchivedCluster { id, labels, span, ..ArchivedCluster::default() }
+    };
+    clusters.split_whitespace().zip(1..).map(cluster).collect()
+}
+
+/// Checks a story of the form `ARCHIVE | CAUSE | A PART OF THE ADVICE | REMEDY`. Without a remedy the wait must
+/// end by itself.
+fn follow((wait, story): (String, &str)) -> Result<(), String> {
+    let columns: Vec<_> = story.split('|').map(str::trim).collect();
+    let [archived, cause, advice, remedy] = columns[..] else { panic!("four columns: {story}") };
+    assert!(wait.contains(advice), "{wait}");
+    let mut hosts = ModelHosts::with_archive(archive(archived));
+    hosts.play(cause);
+    let lasts = hosts.activities().contains(&wait.as_str());
+    if !hosts.history.contains(&wait) || lasts == remedy.is_empty() {
+        return Err(format!("{story}: the cause leads to {:?}", hosts.activities()));
+    }
+    hosts.play(remedy);
+    hosts
+        .serve()
+        .then_some(())
+        .ok_or_else(|| format!("{story}: the remedy leads to {:?}", hosts.activities()))
+}
+
+fn follow_all(stories: impl IntoIterator<Item = (String, &'static str)>) {
+    let failures: Vec<_> = stories.into_iter().filter_map(|it| follow(it).err()).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+fn formed() -> ModelHosts {
+    let mut hosts = ModelHosts::with_archive(Vec::new());
+    hosts.play("start 1 2 3");
+    hosts
+}
+
+#[test]
+fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
+    follow_all(stories! { Wait:
+        Silent([url(3)].into()) => "| start 1 2 | start etcd there | start 3",
+        Agreement { size: 3, url: url(3) } =>
+            "| start 1 2, --peers 1 3, start 3 | the same --autopilot-peers | --peers 1 2 3, start 3",
+        Founder(url(1)) => "shop | start 1 2 3 | autopilot status | --restore, start 1",
+        Callers => "| start 2 3; start 1 | takes seconds |",
+        SameId(url(3)) => "| start 1 2; copy 2 3, start 3 | empty it | wipe 3, start 3",
+        SingleConsent => "| --peers 1, start 1 | --autopilot-found-alone | --found-alone, start 1",
+        RestoreConsent => "shop | start 1 2 3 | --autopilot-restore | --restore, start 1 2 3",
+        HasServed(url(2)) => "| quarantine 2, start 1 2 3 | without its data directory | wipe 2, start 2",
+        Undeclared => "| start 1 2 3; start 4 | add it to --autopilot-peers | --peers 1 2 3 4, start 1 2 3 4",
+        Admission => "| start 1 2 3; --peers 1 2 4, start 4 | the same --autopilot-peers | start 1 2 3",
+        Replacement(url(5)) =>
+            "| --peers 1 2 3 4 5, start 1 2 3 4 5; stop 5, wipe 4, start 4 | start etcd there | start 5",
+        Election => "| start 1 2 3; cut | reach each other | heal",
+        Quorum => "| start 1 2 3; wipe 2 3; start 2 3 | autopilot recover | recover 1",
+        Recovery(url(1)) =>
+            "| start 1 2 3; wipe 3, cut; hang-in-recovery 1 | restart the members that are left
+             | wipe 1, heal, start 1 2 3; recover 2",
+        Healthy => "| start 1 2 3; sicken 2 3 | restart those | start 2 3",
+        CatchUp(url(3)) => "| start 1 2 3; sicken 3 | restart it | start 3",
+        Drain(url(3)) => "| start 1 2 3; --peers 1 2, start 3; start 2; start 1 | takes a minute |",
+        Foreign(url(4)) =>
+            "| start 1 2 3; --peers 4, --found-alone, start 4; --peers 1 2 3 4, start 1; start 2; start 3
+             | on empty data directories | wipe 4, start 4",
+        TwoClusters =>
+            "| start 1 2 3; --peers 4, --found-alone, start 4; --peers 1 2 3 4, start 4
+             | on empty data directories | wipe 4, start 1 2 3 4",
+        Rollout([(url(1), 2), (url(3), 3)]) =>
+            "| start 1 2 3; --peers 1 2, start 1 2 | the one with the old flags | start 3",
+        Proof(url(1)) => "| start 1 2 3; stop 2 3; recover 1; start 2 | start the other members | start 3",
+        Survivor(url(3)) =>
+            "| start 1 2 3; wipe 1 2; --peers 1 2, start 1 2; stop 3 | restart this member | start 1",
+        Misplaced =>
+            "| start 1 2 3; copy 1 4, wipe 1 2 3, --peers 4 5 6, start 4 5 6 | autopilot recover | recover 4",
+        Restart(url(3)) =>
+            "| start 1 2 3; update 1 3 4 | restart it with that URL
+             | copy 3 4, wipe 3, --peers 1 2 4, start 4; start 1 2",
+        Update(formed().member(&url(3)).id, url(4)) =>
+            "| start 1 2 3; copy 3 4, wipe 3, --peers 1 2 4, start 4 | member update | update 1 4 4; start 1 2",
+        Confirmation([4, 5, 6].map(url).into()) =>
+            "| start 1 2 3; copy 1 4, copy 2 5, copy 3 6, stop 1 2 3, --peers 4 5 6, start 4 5 6
+             | autopilot recover | recover 4",
+    });
+}
+
+#[test]
+fn the_advice_of_each_wait_for_a_restore_leads_to_a_serving_cluster() {
+    follow_all(stories! { RestoreWait:
+        Unreadable(BackupPlace::Source, "mount it".into()) =>
+            "bank | unmount, --restore-from, start 1 2 3 | mount it | mount",
+        Autopilot(Wait::RestoreConsent) => "shop | start 1 2 3 | --autopilot-restore | --restore, start 1 2 3",
+        RestoredBefore =>
+            "shop+restored | --restore-from, start 1 2 3 | with --autopilot-restore | --restore, start 1 2 3",
+        Quarantined =>
+            "bank | quarantine 2, --restore-from, start 1 2 3 | on empty data | wipe 1 2 3, start 1 2 3",
+        LiveElsewhere(1) => "shop+live | --restore, start 1 2 3 | cluster=1 | --restore-from 1, start 1 2 3",
+        OtherPeers(1) => "unlabelled | --restore, start 1 2 3 | cluster=1 | --restore-from 1, start 1 2 3",
+        NoneInSource(archive("bank")) =>
+            "bank | --restore-from 2, start 1 2 3 | select one | --restore-from 1, start 1 2 3",
+        SeveralInSource(archive("bank shop")) =>
+            "bank shop | --restore-from, start 1 2 3 | cluster=ID | --restore-from 1, start 1 2 3",
+        NoneIsOwn(archive("bank")) =>
+            "bank | --restore, start 1 2 3 | cluster=ID | --restore-from 1, start 1 2 3",
+        SeveralAreOwn(archive("shop shop")) =>
+            "shop shop | --restore, start 1 2 3 | cluster=ID | --restore-from 2, start 1 2 3",
+    });
+}
+
+#[test]
+fn copies_of_a_confirmed_move_wait_again_and_leave_their_originals_alone() {
+    let mut hosts = formed();
+    let id = hosts.member(&url(1)).id;
+    hosts.play("copy 1 4, copy 2 5, copy 3 6, wipe 1 2 3, --peers 4 5 6, start 4 5 6; recover 4");
+    hosts.play("copy 4 7, copy 5 8, copy 6 9, stop 4 5 6, --peers 7 8 9, start 7 8 9");
+    let wait = Wait::Confirmation([7, 8, 9].map(url).into()).to_string();
+    assert_eq!(hosts.activities(), [wait.as_str(); 3]);
+    hosts.play("--peers 4 5 6, start 4; start 5 6; stop 7 8 9");
+    assert!(hosts.serve(), "{:?}", hosts.activities());
+    assert_eq!(hosts.member(&url(4)).id, id);
+}
