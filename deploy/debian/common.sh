@@ -1,0 +1,67 @@
+# shellcheck shell=sh
+# What the maintainer scripts share.
+#
+# The package diverts the files of etcd-server and etcd-client. If it conflicted with them, apt would stop and remove
+# etcd before preinst could refuse its data, and a rollback would need a download.
+
+# Not a conffile of this package, whose purge would take it from etcd-server.
+# shellcheck disable=SC2034 # The scripts use it.
+settings=/etc/default/etcd
+
+say() { echo "keel: $*" >&2; }
+
+die() {
+  say "$@"
+  exit 1
+}
+
+has_systemd() { [ -d /run/systemd/system ]; }
+is_packaged() { dpkg-query --search "$1" 2>/dev/null | grep --quiet '^etcd-server: '; }
+is_diverted() { [ "$(dpkg-divert --listpackage "$1")" = keel ]; }
+
+# for_each_diversion COMMAND: calls it with a path, and the place for other packages' files of that path
+for_each_diversion() {
+  for path in /usr/bin/etcd /usr/bin/etcdctl /usr/bin/etcdutl /usr/share/bash-completion/completions/etcdctl; do
+    "$1" $path $path.distrib
+  done
+  # Debian 12 has the unit in /lib, and Debian 13 in /usr/lib. dpkg does not know that these are one directory, so both
+  # names are diverted. The first diversion moves the file.
+  path=/lib/systemd/system/etcd.service
+  if is_packaged $path; then
+    "$1" $path $path.distrib-lib
+    "$1" /usr$path /usr$path.distrib
+  else
+    "$1" /usr$path /usr$path.distrib
+    "$1" $path $path.distrib-lib
+  fi
+}
+
+# Removing etcd-server stops etcd.service, and purging it deletes /var/lib/etcd and its user. dpkg gives another package
+# no say in that, so the installed scripts get early exits. That of the purge outlasts keel, as the data does.
+# shellcheck disable=SC2016 # Those scripts expand the lines.
+guard_against_etcd_server() {
+  for name in prerm postrm; do
+    script=$(dpkg-query --control-path etcd-server $name 2>/dev/null) || continue
+    if [ -z "$script" ] || grep --quiet '^# Added by keel' "$script"; then continue; fi
+    sed --in-place '1a\
+# Added by keel, which shares the service, the user and the data.\
+if [ "$1" = purge ]; then\
+  rm -f /etc/default/etcd.distrib\
+  update-rc.d etcd remove >/dev/null || true\
+  [ -e /usr/bin/etcd ] || deb-systemd-helper purge etcd.service >/dev/null || true\
+  exit 0\
+fi\
+[ "$(dpkg-divert --listpackage /usr/bin/etcd)" != keel ] || exit 0' "$script"
+    sync "$script"
+  done
+}
+
+# Restarts the service if it is enabled or running, and fails if the server exits.
+restart_service() {
+  has_systemd || return 0
+  systemctl daemon-reload
+  # The quorum may depend on the next host's installation. The timeout ends only the wait.
+  timeout 90 deb-systemd-invoke restart etcd.service </dev/null || {
+    [ $? = 124 ] && say "etcd.service is still importing its data or waiting for a quorum: see \`journalctl -u etcd\`"
+  }
+}
