@@ -248,6 +248,7 @@ has_metric() { metrics "$1" | grep -x "$2" >/dev/null; }
 status() { kubectl exec "$1" -- etcdctl autopilot status; }
 etcdctl() { kubectl exec etcd-0 -- etcdctl --command-timeout 30s "$@"; }
 root() { echo "--user=root:$(kubectl get secret etcd --output 'jsonpath={.data.etcd-root-password}' | base64 --decode)"; }
+compacts_at_quota() { contains --compact-at-quota kubectl get pod etcd-0 --output yaml; }
 has_peer_tls() { contains --peer-client-cert-auth kubectl get pod etcd-0 --output yaml; }
 
 # expect KEY VALUE [FLAG...]
@@ -339,6 +340,7 @@ start_neighbour() {
   install_plain --values "$WORK/neighbour.yaml"
   settle 3
   has_peer_tls || fail "a new release has no TLS for peers"
+  compacts_at_quota || fail "a new release does not compact at its quota"
   etcdctl put owner neighbour >/dev/null
 }
 
@@ -625,11 +627,13 @@ step_released() {
   settle 3
   common_values | helm upgrade etcd "$chart" --values - --set minReadySeconds=15 >/dev/null
   is_at_rest 3 || fail "this chart's defaults restart the members"
+  ! compacts_at_quota || fail "an upgrade has turned compaction on"
   planned "a release of the chart 0.2.0 is upgraded"
   uninstall
   install_plain
   settle 3
   ! has_peer_tls || fail "a reinstall has changed the peer URLs"
+  ! compacts_at_quota || fail "a reinstall has turned compaction on"
   unplanned "it is reinstalled on its volumes"
 }
 

@@ -4,6 +4,7 @@ use super::hosts::ModelHosts;
 use super::*;
 use crate::archive::ArchiveLabel;
 use crate::startup::{ArchivedCluster, ArchivedSpan, BackupPlace, RestoreRequest, RestoreWait};
+use alloc::collections::BTreeMap;
 
 /// Pairs a value of each variant with its story. It does not compile if one is missing.
 macro_rules! stories {
@@ -58,6 +59,13 @@ fn formed() -> ModelHosts {
     hosts
 }
 
+/// The new URLs of those members, in the order of their ids.
+fn by_id(places: [u64; 3]) -> Vec<String> {
+    let mut hosts = formed();
+    let ids = [1, 2, 3].map(|place| hosts.member(&url(place)).id);
+    BTreeMap::from_iter(ids.into_iter().zip(places.map(url))).into_values().collect()
+}
+
 #[test]
 fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
     follow_all(stories! { Wait:
@@ -100,7 +108,7 @@ fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
              | copy 3 4, wipe 3, --peers 1 2 4, start 4; start 1 2",
         Update(formed().member(&url(3)).id, url(4)) =>
             "| start 1 2 3; copy 3 4, wipe 3, --peers 1 2 4, start 4 | member update | update 1 4 4; start 1 2",
-        Confirmation([4, 5, 6].map(url).into()) =>
+        Confirmation(by_id([4, 5, 6])) =>
             "| start 1 2 3; copy 1 4, copy 2 5, copy 3 6, stop 1 2 3, --peers 4 5 6, start 4 5 6
              | autopilot recover | recover 4",
     });
@@ -135,7 +143,7 @@ fn copies_of_a_confirmed_move_wait_again_and_leave_their_originals_alone() {
     let id = hosts.member(&url(1)).id;
     hosts.play("copy 1 4, copy 2 5, copy 3 6, wipe 1 2 3, --peers 4 5 6, start 4 5 6; recover 4");
     hosts.play("copy 4 7, copy 5 8, copy 6 9, stop 4 5 6, --peers 7 8 9, start 7 8 9");
-    let wait = Wait::Confirmation([7, 8, 9].map(url).into()).to_string();
+    let wait = Wait::Confirmation(by_id([7, 8, 9])).to_string();
     assert_eq!(hosts.activities(), [wait.as_str(); 3]);
     hosts.play("--peers 4 5 6, start 4; start 5 6; stop 7 8 9");
     assert!(hosts.serve(), "{:?}", hosts.activities());

@@ -24,6 +24,7 @@ struct ModelProcess {
     start: Option<StartMachine>,
     has_listened: bool,
     is_sick: bool,
+    is_draining: bool,
     activity: String,
 }
 
@@ -132,6 +133,7 @@ impl ModelHosts {
             start: Some(StartMachine::new(flags, self.starts)),
             has_listened: false,
             is_sick: false,
+            is_draining: false,
             activity: String::new(),
         };
         self.processes.insert(url, process);
@@ -277,7 +279,8 @@ impl ModelHosts {
         if !self.is_raft_cut && voters.len() >= majority(newest.cluster.voters().count()) {
             (leader, *self.member(at)) = (voters[0], Running { id: own.id, ..newest.clone() });
         }
-        let report = Running { leader, commit: Index(1), ..self.member(at).clone() };
+        let is_drained = self.process(at).is_draining;
+        let report = Running { leader, is_drained, commit: Index(1), ..self.member(at).clone() };
         self.process(at).report.stage = MemberStage::Running(report);
     }
 
@@ -304,10 +307,8 @@ impl ModelHosts {
         if own.leader == NodeId::NONE {
             return Some(wait_for_leader(survey));
         }
-        if desired.as_ref().is_some_and(|it| autopilot.must_drain(now, survey, it)) {
-            self.process(at).report.stage =
-                MemberStage::Running(Running { is_drained: true, ..own.clone() });
-        }
+        self.process(at).is_draining =
+            desired.as_ref().is_some_and(|it| autopilot.must_drain(now, survey, it));
         if let Some(Relocation { id, url, desired }) = Relocation::next(survey, desired.as_ref()) {
             self.listed(at, id).peer_urls = [url].into();
             self.desired.extend(desired.map(|it| (own.cluster.id, it)));
