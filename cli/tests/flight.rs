@@ -1,9 +1,13 @@
 //! The flight recorder of a server under load: its recording replays to the same state and stays
 //! within its size, and a failure of its disk does not affect clients.
 
+use keel_core::recording::{RecordedEvent, Replay};
+use keel_core::{Input, Mark, Output};
 use keel_load::http2::{Conn, ConnectionEvent};
 use keel_sim::picture::{Incident, IncidentOptions};
-use keel_sim::recording::{Recording, ReplayEnd, ReplayedMember, Until, locate, replay_recording};
+use keel_sim::recording::{
+    Recording, ReplayEnd, ReplayObserver, ReplayedMember, Until, locate, replay_recording,
+};
 use keel_testing::calls::{Rpc, ask, sized_put_request};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::server::{Server, alone};
@@ -199,6 +203,35 @@ fn a_replay_takes_the_process_that_had_the_revision() {
     assert!(why.contains("02.state ends at") && why.contains("revision 7"), "{why}");
     let why = locate(&processes[1..], None, Some(2), None).expect_err("its process is gone");
     assert_contains(&why, "02.state goes on at");
+}
+
+/// Otherwise a page takes the time until the next write for a wait for the disk.
+#[test]
+fn a_replay_shows_each_write_before_its_completion() {
+    #[derive(Default)]
+    struct WriteOrder {
+        completed: Option<Mark>,
+    }
+    impl ReplayObserver for WriteOrder {
+        fn event(&mut self, _: &Replay, event: &RecordedEvent) {
+            if let RecordedEvent::Step { input: Input::Persisted { mark }, .. } = event {
+                self.completed = Some(*mark);
+            }
+        }
+
+        fn output(&mut self, output: &Output) {
+            if let Output::Persist { mark, .. } = output {
+                assert!(self.completed < Some(*mark), "{mark:?} is complete already");
+            }
+        }
+    }
+    let dir = temp_dir();
+    block_on(record_two_processes(dir.path()));
+    let processes = Recording::processes(dir.path()).expect("there are recordings");
+    let mut order = WriteOrder::default();
+    let member =
+        replay_recording(&processes[0], Until::default(), &mut order).expect("it can be read");
+    assert_eq!((member.end, order.completed.is_some()), (ReplayEnd::Complete, true));
 }
 
 #[test]

@@ -64,7 +64,10 @@ pub struct ReplayedMember {
 
 /// Observes a replay.
 pub trait ReplayObserver {
-    /// Called before each event.
+    /// Called before each file of inputs, which may follow a gap.
+    #[doc(hidden)]
+    fn resumed(&mut self, _replay: &Replay) {}
+    /// Called before each event, after the outputs that the member took before it.
     fn event(&mut self, replay: &Replay, event: &RecordedEvent);
     /// Called after each step, before its outputs.
     fn stepped(&mut self, _replay: &Replay) {}
@@ -154,6 +157,7 @@ impl ReplayedMember {
 
     fn replay_inputs(&mut self, mut from: Reader, until: Until, witness: &mut dyn ReplayObserver) {
         let Some(mut replay) = self.replay.take() else { return };
+        witness.resumed(&replay);
         self.check_stop(&replay, until);
         while self.end == ReplayEnd::Complete {
             let left = from.len();
@@ -185,10 +189,12 @@ impl ReplayedMember {
         until: Until,
         witness: &mut dyn ReplayObserver,
     ) {
+        if let RecordedEvent::Step { polls, .. } | RecordedEvent::Rest { polls, .. } = event {
+            replay.poll(polls, |output| witness.output(output));
+        }
         witness.event(replay, &event);
         match event {
-            RecordedEvent::Step { polls, digest, now, input } => {
-                replay.poll(polls, |output| witness.output(output));
+            RecordedEvent::Step { digest, now, input, .. } => {
                 self.compare(replay, digest);
                 if until.time.is_some_and(|time| now > time) {
                     self.end = ReplayEnd::Reached;
@@ -199,8 +205,7 @@ impl ReplayedMember {
                     self.check_stop(replay, until);
                 }
             }
-            RecordedEvent::Rest { polls, digest } => {
-                replay.poll(polls, |output| witness.output(output));
+            RecordedEvent::Rest { digest, .. } => {
                 self.compare(replay, Some(digest));
             }
             RecordedEvent::Panic { words } => {

@@ -157,7 +157,7 @@ impl LaneObserver {
 }
 
 impl ReplayObserver for LaneObserver {
-    fn event(&mut self, replay: &Replay, event: &RecordedEvent) {
+    fn resumed(&mut self, replay: &Replay) {
         if self.steps != Some(replay.steps()) {
             if self.steps.is_some() {
                 self.interrupt(Some(String::from("has a gap in its recording")));
@@ -166,6 +166,9 @@ impl ReplayObserver for LaneObserver {
             let text = if replay.steps() == 0 { "starts" } else { "is recorded from here on" };
             self.add_event(self.now, Some(String::from(text)));
         }
+    }
+
+    fn event(&mut self, _: &Replay, event: &RecordedEvent) {
         self.is_at_rest = matches!(event, RecordedEvent::Rest { .. });
         if let RecordedEvent::Step { now, input, .. } = event
             && self.date(*now) <= *self.window.end()
