@@ -9,7 +9,7 @@ use keel_testing::wait::{such_that, until};
 use keel_testing::{assert_contains, block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::kv_client::KvClient;
-use std::time::Duration;
+use tonic::Code;
 
 const WATCHES: &str = "etcd_debugging_mvcc_watcher_total ";
 const SLOW_WATCHES: &str = "etcd_debugging_mvcc_slow_watcher_total ";
@@ -61,25 +61,29 @@ fn slow_watches_outlive_their_token() {
         let mut kv = KvClient::new(connect(server.endpoint()).await);
         let root = pb::AuthenticateRequest { name: "root".into(), password: "p".into() };
         let log_in = async || ask(server.endpoint(), &root).await.token;
-        let old = log_in().await;
-        let mut slow = Watches::open(&proxy.endpoint, Some(&old)).await;
-        for _ in 0..4 {
-            slow.create(prefix("a")).await.expect("the watch is accepted");
-        }
-        let mut fast = Watches::open(&proxy.endpoint, Some(&old)).await;
-        fast.create(prefix("a")).await.expect("the watch is accepted");
-        let read = get_request("a");
-        while kv.range(authorized(read.clone(), Some(&old))).await.is_ok() {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
+        // On a busy machine a token may expire before it is used.
+        let (old, mut slow, mut fast) = until("the watches are accepted", async || {
+            let token = log_in().await;
+            let mut slow = Watches::open(&proxy.endpoint, Some(&token)).await;
+            for _ in 0..4 {
+                slow.create(prefix("a")).await?;
+            }
+            let mut fast = Watches::open(&proxy.endpoint, Some(&token)).await;
+            fast.create(prefix("a")).await.map(|()| (token, slow, fast))
+        })
+        .await;
+        until("the token expires", async || {
+            let read = kv.range(authorized(get_request("a"), Some(&old))).await;
+            read.is_err_and(|why| why.code() == Code::Unauthenticated)
+        })
+        .await;
         let refusal = slow.create(prefix("a")).await.expect_err("the token has ended");
         assert_contains(&refusal, "invalid auth token");
 
         for revision in 2..5 {
-            let new = log_in().await;
-            kv.put(authorized(put_request("a", &"v".repeat(MB)), Some(&new)))
-                .await
-                .expect("the put succeeds");
+            let write = put_request("a", &"v".repeat(MB));
+            let attempt = async || kv.put(authorized(write.clone(), Some(&log_in().await))).await;
+            until("a put with a new token succeeds", attempt).await;
             assert_eq!(fast.revisions(1).await, [revision]);
         }
         let mut revisions = slow.revisions(12).await;

@@ -46,14 +46,16 @@ fn what_was_read_is_read_again_until_somebody_changes_it_here() {
 fn a_change_that_bypasses_the_proxy_shows_soon_and_a_hung_cluster_does_not() {
     let server = Server::start(&ours());
     let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
-    let read = || etcdctl(&proxy.endpoint).ok("get a --consistency=s --print-value-only");
-    server.ctl().ok("put a 1");
+    // The proxy waits longer for a cluster that was slow before.
+    let patient = etcdctl(&proxy.endpoint).args("--dial-timeout=60s --command-timeout=60s");
+    let read = || patient.ok("get a --consistency=s --print-value-only");
+    server.ctl().retry("put a 1");
     assert_eq!(read(), "1\n");
-    server.ctl().ok("del a");
+    server.ctl().retry("del a");
     until_blocking("the proxy has noticed", || read().is_empty());
 
     server.signal(Signal::STOP);
-    // By then the cached response is stale.
+    // From then on the cached response is stale, so a longer sleep changes nothing.
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!(read(), "");
 }

@@ -168,6 +168,44 @@ fn a_silent_name_server_delays_no_exit() {
 }
 
 #[test]
+fn a_refused_search_domain_does_not_hide_the_next_one() {
+    let Some(machine) = Machine::with_hosts("") else { return };
+    let mut member = machine.member(0, "m0=http://127.0.0.1:2380", &[]);
+    member.ready_blocking();
+    name_server(b"\x06member\x01b\0");
+    // With a third source, the C library is asked first.
+    for sources in ["files dns", "files dns myhostname"] {
+        files::write(machine.dir.path().join("nsswitch.conf"), format!("hosts: {sources}\n"));
+        assert!(machine.reads("member:2370", &[]), "{sources}");
+    }
+}
+
+/// A name server that resolves one encoded name to 127.0.0.1, and refuses all others.
+fn name_server(name: &'static [u8]) {
+    const HEADER_BYTES: usize = 12;
+    const REFUSED: u8 = 5;
+    const TYPE_A_CLASS_IN: [u8; 4] = [0, 1, 0, 1];
+    const RECORD: [u8; 16] = [0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 9, 0, 4, 127, 0, 0, 1];
+    let socket = UdpSocket::bind("127.0.0.1:53").expect("the port is free");
+    thread::spawn(move || -> io::Result<()> {
+        let mut query = [0; 512];
+        loop {
+            let (_, client) = socket.recv_from(&mut query)?;
+            let body = &query[HEADER_BYTES..];
+            let last = body.iter().position(|byte| *byte == 0).expect("a name ends");
+            let question = &body[..=last + TYPE_A_CLASS_IN.len()];
+            let code = if question.starts_with(name) { 0 } else { REFUSED };
+            let records = u8::from(code == 0 && question.ends_with(&TYPE_A_CLASS_IN));
+            let header = [query[0], query[1], 0x81, 0x80 | code, 0, 1, 0, records, 0, 0, 0, 0];
+            socket.send_to(
+                &[&header[..], question, &RECORD.repeat(records.into())].concat(),
+                client,
+            )?;
+        }
+    });
+}
+
+#[test]
 fn clients_use_https_proxy_unless_no_proxy_names_the_server() {
     let Some(machine) = Machine::with_hosts("127.0.0.1 near.test\n") else { return };
     let mut member = machine.member(0, "m0=http://127.0.0.1:2380", &[]);
