@@ -1,0 +1,65 @@
+"""Compares the log of a Go test with `expected.toml`."""
+
+import re
+import tomllib
+from enum import StrEnum
+from pathlib import Path
+
+from suites import NO_LAG, TOO_SLOW, Suite
+
+EXPECTED = tomllib.loads(Path(__file__).with_name("expected.toml").read_text())
+
+
+class Verdict(StrEnum):
+    PASSED = "passed"
+    FAILED = "failed as expected"
+    SKIPPED = "skipped as expected"
+    SLOW = "valid but too slow"
+    KEPT_UP = "valid but no lag"
+    UNEXPECTED = "UNEXPECTED"
+
+
+def expectations(suite: Suite) -> dict[str, str]:
+    """Go's outcome for each test or subtest that should not pass."""
+    return {test: group["outcome"] for group in EXPECTED.get(suite.name, []) for test in group["tests"]}
+
+
+def is_within(name: str, test: str) -> bool:
+    return f"{name}/".startswith(f"{test}/")
+
+
+def judge(suite: Suite, test: str, status: int, log: str) -> tuple[Verdict, str]:
+    """The verdict on a process that ran one test, and a line that explains it."""
+    reported = re.findall(r"--- (PASS|FAIL|SKIP): (\S+) \(", log)
+    outcomes = {name: outcome for outcome, name in reported if is_within(name, test)}
+    if test not in outcomes or (status != 0 and outcomes[test] != "FAIL"):
+        return Verdict.UNEXPECTED, f"{test} gave {outcomes.get(test, 'no result')}, and the exit status {status}"
+    expected = {name: outcome for name, outcome in expectations(suite).items() if is_within(name, test)}
+    if found := differences(outcomes, expected):
+        return Verdict.UNEXPECTED, "; ".join(found)
+    if outcomes[test] != "PASS":
+        return Verdict.FAILED if outcomes[test] == "FAIL" else Verdict.SKIPPED, test
+    if missing := [proof for proof in suite.proofs if proof not in log]:
+        return Verdict.UNEXPECTED, f"{test} passed without logging {missing}"
+    # The only subtest of a robustness scenario names the fault that it drew.
+    subtests = [name for name in outcomes if name != test]
+    name = subtests[0] if len(subtests) == 1 else test
+    if NO_LAG in log:
+        return Verdict.KEPT_UP, name
+    return Verdict.SLOW if TOO_SLOW in log else Verdict.PASSED, name
+
+
+def differences(outcomes: dict[str, str], expected: dict[str, str]) -> list[str]:
+    """A listed test covers its subtests, and a failed subtest explains the failure of its parents."""
+    failed = [name for name, outcome in outcomes.items() if outcome == "FAIL"]
+    must_pass = {
+        name: "PASS"
+        for name in outcomes
+        if not any(is_within(name, listed) for listed in expected)
+        and not any(subtest.startswith(f"{name}/") for subtest in failed)
+    }
+    return [
+        f"{name} gave {outcomes.get(name, 'no result')}, not {outcome}"
+        for name, outcome in (must_pass | expected).items()
+        if outcomes.get(name) != outcome
+    ]
