@@ -307,6 +307,7 @@ fn auto_compaction(settings: &Settings) -> Result<AutoCompaction, ExitError> {
         "revision" => match retention.parse::<i64>() {
             Ok(0) => Ok(AutoCompaction::Off),
             Ok(kept) if kept > 0 => Ok(AutoCompaction::Revision(kept)),
+            Err(_) if duration::parse(retention) == Some(Duration::ZERO) => Ok(AutoCompaction::Off),
             // etcd takes a time, too, and its nanoseconds for a number of revisions.
             Err(_) => duration::parse(retention)
                 .and_then(|time| i64::try_from(time.as_nanos()).ok())
@@ -487,6 +488,7 @@ mod tests {
             ("periodic", "-1", None),
             ("revision", "1000", Some(AutoCompaction::Revision(1000))),
             ("revision", "1us", Some(AutoCompaction::Revision(1000))),
+            ("revision", "0s", Some(AutoCompaction::Off)),
             ("revision", "-1", None),
         ] {
             assert_eq!(kept(mode, retention), expected, "{mode} {retention}");
