@@ -1,9 +1,9 @@
 //! Which clients a port accepts, and how it authenticates them.
 
-use crate::{Secured, https_exchange, https_get};
+use crate::{Secured, https_get};
 use keel_testing::certificates::Authority;
 use keel_testing::files::temp_dir;
-use keel_testing::http::{http_exchange, http_get};
+use keel_testing::http::{http_exchange, http_get, https_exchange};
 use keel_testing::server::free_addr;
 use keel_testing::tool::{Tool, etcdctl};
 use keel_testing::{assert_contains, in_parallel, runtimes, strs};

@@ -10,15 +10,10 @@ mod server_names;
 mod tool;
 
 use keel_testing::certificates::Authority;
+use keel_testing::http::https_exchange;
 use keel_testing::server::{Server, free_addr};
 use keel_testing::tool::{Tool, etcdctl};
 use keel_testing::{ours, strs};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::sync::Arc;
 
 /// A server with a port for plaintext and one for TLS.
 struct Secured {
@@ -75,35 +70,4 @@ fn https_get(
 ) -> String {
     let head = format!("GET {path} HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n");
     https_exchange(authority, shown, endpoint, &head)
-}
-
-/// All that a server sends in response to a request's bytes.
-fn https_exchange(
-    authority: &Authority,
-    shown: Option<&[String; 2]>,
-    endpoint: &str,
-    request: &str,
-) -> String {
-    let mut roots = RootCertStore::empty();
-    let signer = CertificateDer::from_pem_file(authority.file()).expect("the file is valid PEM");
-    roots.add(signer).expect("the authority is a valid root");
-    #[expect(deprecated, reason = "it has no post-quantum key exchange")]
-    let config = ClientConfig::builder().with_root_certificates(roots);
-    let config = match shown {
-        Some([cert, key]) => {
-            let cert = CertificateDer::from_pem_file(cert).expect("the file is valid PEM");
-            let key = PrivateKeyDer::from_pem_file(key).expect("the file is valid PEM");
-            config.with_client_auth_cert(vec![cert], key).expect("the key matches the certificate")
-        }
-        None => config.with_no_client_auth(),
-    };
-    let name = "localhost".try_into().expect("localhost is a valid server name");
-    let connection =
-        ClientConnection::new(Arc::new(config), name).expect("the TLS configuration is valid");
-    let socket = TcpStream::connect(endpoint).expect("the server accepts connections");
-    let mut stream = StreamOwned::new(connection, socket);
-    stream.write_all(request.as_bytes()).expect("the server takes the request");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("the server responds and closes the connection");
-    answer
 }

@@ -46,9 +46,9 @@ pub(super) fn ask_for_new(name: &str) -> Result<String, ExitError> {
     Ok(password)
 }
 
-/// Reads a password without a prompt: the first word of a line.
+/// Reads a password without a prompt. As at the prompt, it may have spaces inside.
 pub(super) fn read() -> Result<String, ExitError> {
-    Ok(line()?.split_whitespace().next().unwrap_or_default().to_owned())
+    Ok(line()?.trim().to_owned())
 }
 
 /// Reads a line and not a byte more: what follows may be a value, or another program's input.

@@ -128,10 +128,14 @@ fn scan(line: &str) -> Result<ComparisonParts<'_>, ExitError> {
         let rest = rest.strip_prefix(')')?.trim_start();
         let (word, rest) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
         relation = word;
-        Some(quoted(rest.trim_start())?.0)
+        quoted(rest.trim_start())
     };
     match read() {
-        Some(value) => Ok(ComparisonParts { target, key, relation, value }),
+        // etcd ignores the rest of the line, and so would write without the second guard.
+        Some((_, rest)) if rest.contains("(\"") => Err(ExitError::input(format!(
+            "malformed comparison: {line} (put each comparison on a line of its own)"
+        ))),
+        Some((value, _)) => Ok(ComparisonParts { target, key, relation, value }),
         None => Err(ExitError::input(format!(
             "malformed comparison: {line}; got {target}({}) {relation} \"\"",
             formats::quoted(&key)

@@ -1,8 +1,13 @@
-//! Plain HTTP/1.1 requests, for health pages and metrics.
+//! HTTP/1.1 requests, for health pages, metrics and JSON calls.
 
+use crate::certificates::Authority;
 use crate::wait::TIMEOUT;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::sync::Arc;
 
 /// The response to a GET over plain HTTP/1.1: head and body.
 pub fn http_get(endpoint: &str, path: &str) -> Option<String> {
@@ -18,4 +23,35 @@ pub fn http_exchange(endpoint: &str, request: &str) -> Option<String> {
     let mut response = String::new();
     stream.read_to_string(&mut response).ok()?;
     Some(response)
+}
+
+/// All that a server sends over TLS in response to a request's bytes.
+pub fn https_exchange(
+    authority: &Authority,
+    shown: Option<&[String; 2]>,
+    endpoint: &str,
+    request: &str,
+) -> String {
+    let mut roots = RootCertStore::empty();
+    let signer = CertificateDer::from_pem_file(authority.file()).expect("the file is valid PEM");
+    roots.add(signer).expect("the authority is a valid root");
+    #[expect(deprecated, reason = "it has no post-quantum key exchange")]
+    let config = ClientConfig::builder().with_root_certificates(roots);
+    let config = match shown {
+        Some([cert, key]) => {
+            let cert = CertificateDer::from_pem_file(cert).expect("the file is valid PEM");
+            let key = PrivateKeyDer::from_pem_file(key).expect("the file is valid PEM");
+            config.with_client_auth_cert(vec![cert], key).expect("the key matches the certificate")
+        }
+        None => config.with_no_client_auth(),
+    };
+    let name = "localhost".try_into().expect("localhost is a valid server name");
+    let connection =
+        ClientConnection::new(Arc::new(config), name).expect("the TLS configuration is valid");
+    let socket = TcpStream::connect(endpoint).expect("the server accepts connections");
+    let mut stream = StreamOwned::new(connection, socket);
+    stream.write_all(request.as_bytes()).expect("the server takes the request");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).expect("the server responds and closes the connection");
+    answer
 }

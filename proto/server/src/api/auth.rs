@@ -9,7 +9,7 @@ use crate::telemetry::audit::CallRecord;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use keel_core::Reply;
-use keel_core::auth::{Auth, AuthReply, Denial, Request as AuthRequest};
+use keel_core::auth::{Auth, AuthReply, Denial, ROOT, Request as AuthRequest};
 use keel_core::command::Command;
 use keel_wire::messages::convert::auth::{permission_of, request};
 use keel_wire::messages::refusal;
@@ -18,6 +18,10 @@ use tonic::{Request, Response, Status};
 
 const GRANT_KEEPS_ACCESS: &str = "etcdserver: the role would keep its present access to this range; revoke that \
                                   permission first";
+const TAKES_NO_PASSWORD: &str = "etcdserver: the user was added without a password and cannot get one; delete it \
+                                 and add it again";
+const LOCKS_OUT_ROOT: &str =
+    "etcdserver: root could not log in with an empty password; choose another one";
 
 /// Puts a request into its field of an entry.
 macro_rules! entry {
@@ -102,7 +106,9 @@ impl pb::AuthService for ServiceContext {
         let mut request = request;
         let asked = request.get_mut();
         let password = std::mem::take(&mut asked.password);
-        if !asked.options.is_some_and(|options| options.no_password) {
+        // etcd replaces a hash that comes alone by that of the empty password, with which anybody can log in.
+        let is_hashed = password.is_empty() && !asked.hashed_password.is_empty();
+        if !is_hashed && !asked.options.is_some_and(|options| options.no_password) {
             asked.hashed_password = self.hash(password).await?;
         }
         let (header, _) = self.propose_auth_request(request, entry!(auth_user_add)).await?;
@@ -239,8 +245,8 @@ impl ServiceContext {
         }
     }
 
-    /// Refuses what every member would apply wrongly, as etcd does: a request with a revoked token, and a grant that
-    /// leaves a higher permission in force. A member that lags would notice neither.
+    /// Refuses what every member would apply wrongly, as etcd does: a request with a revoked token, and a change that
+    /// would not do what it says. A member that lags would notice neither.
     async fn check_auth_request(
         &self,
         by: &CallerIdentity,
@@ -251,13 +257,12 @@ impl ServiceContext {
         }
         let auth = self.handle.read().await.map_err(refusal::status)?.auth;
         let identity = self.identify_administrator(by).await?;
-        if let AuthRequest::GrantPermission { role, permission: Some(permission) } = request
-            && auth.permit_all(identity.as_ref()).is_ok()
-            && auth.grant_keeps_access(role, permission)
-        {
-            return Err(Status::failed_precondition(GRANT_KEEPS_ACCESS));
+        match objection(&auth, request) {
+            Some(why) if auth.permit_all(identity.as_ref()).is_ok() => {
+                Err(Status::failed_precondition(why))
+            }
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     async fn hash(&self, password: String) -> Result<String, Status> {
@@ -300,6 +305,23 @@ impl ServiceContext {
                 other => unexpected_auth_reply(&other),
             },
         }
+    }
+}
+
+/// Why a change that would succeed must not be proposed.
+fn objection(auth: &Auth, request: &AuthRequest) -> Option<&'static str> {
+    match request {
+        AuthRequest::GrantPermission { role, permission: Some(permission) } => {
+            auth.grant_keeps_access(role, permission).then_some(GRANT_KEEPS_ACCESS)
+        }
+        AuthRequest::ChangePassword { user, hash: Some(hash) } => {
+            match auth.users().get(user)?.no_password {
+                Some(true) => (!hash.is_empty()).then_some(TAKES_NO_PASSWORD),
+                // An empty hash matches no password, and only root could undo that.
+                _ => (hash.is_empty() && user == ROOT).then_some(LOCKS_OUT_ROOT),
+            }
+        }
+        _ => None,
     }
 }
 

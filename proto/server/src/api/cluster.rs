@@ -24,7 +24,7 @@ impl pb::ClusterService for ServiceContext {
         let peer_urls = peer_urls.collect::<Option<Vec<String>>>().filter(|urls| !urls.is_empty());
         let mut peer_urls = peer_urls.ok_or(refusal::BadRequest::BadUrls)?;
         peer_urls.sort();
-        self.admit_root(&request).await?;
+        self.admit_root_proposal(&request).await?;
         let learner = request.get_ref().is_learner;
         // An id is never used twice, so its input must never repeat either.
         let id = ids::member(&peer_urls, &self.handle.next_id().to_string());
@@ -44,7 +44,7 @@ impl pb::ClusterService for ServiceContext {
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
         CallRecord::of(&request).add_member(NodeId(request.get_ref().id));
-        self.admit_root(&request).await?;
+        self.admit_root_proposal(&request).await?;
         let id = NodeId(request.into_inner().id);
         let cluster = self.reconfigure(ChangeStep::Remove(id), "").await;
         let cluster = cluster.map_err(refusal::status)?;
@@ -58,7 +58,7 @@ impl pb::ClusterService for ServiceContext {
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
         CallRecord::of(&request).add_member(NodeId(request.get_ref().id));
         CallRecord::of(&request).add_urls(&request.get_ref().peer_ur_ls);
-        self.admit_root(&request).await?;
+        self.admit_root_proposal(&request).await?;
         let request = request.into_inner();
         let id = NodeId(request.id);
         let peer_urls = request.peer_ur_ls;
@@ -94,7 +94,7 @@ impl pb::ClusterService for ServiceContext {
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
         CallRecord::of(&request).add_member(NodeId(request.get_ref().id));
         let by = self.extract_caller(&request);
-        self.admit_root_caller(&by).await?;
+        self.admit_root_proposal(&request).await?;
         let cluster = self.promote(&by, NodeId(request.into_inner().id)).await;
         let members = list(&*cluster.map_err(refusal::status)?);
         Ok(Response::new(pb::MemberPromoteResponse { header: self.header_now(0), members }))

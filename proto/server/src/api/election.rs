@@ -14,7 +14,9 @@ use bytes::Bytes;
 use election::ElectionService;
 use futures_util::stream;
 use keel_core::Keys;
+use keel_core::auth::Denial;
 use keel_core::mvcc::record;
+use keel_wire::messages::refusal;
 use keel_wire::messages::wire::tree::v3electionpb as election;
 use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
 use pb::KvService;
@@ -50,8 +52,8 @@ impl ElectionService for ServiceContext {
         let by = &self.extract_caller(&request);
         let election::ProclaimRequest { leader, value } = request.into_inner();
         let leader = leader.ok_or_else(|| Status::unknown(NO_LEADER_KEY))?;
-        let lease = self.session(by, leader.lease).await?.lease;
-        let header = self.put_leader_value(by, &leader.key, leader.rev, lease, value).await?;
+        let header =
+            self.put_leader_value(by, &leader.key, leader.rev, leader.lease, value).await?;
         Ok(Response::new(election::ProclaimResponse { header }))
     }
 
@@ -98,7 +100,7 @@ impl ElectionService for ServiceContext {
 }
 
 impl ServiceContext {
-    /// Sets a leader's value, if its key still exists.
+    /// Sets a leader's value, if its key still exists. If no lease is named, the key keeps its own.
     pub(super) async fn put_leader_value(
         &self,
         by: &CallerIdentity,
@@ -107,7 +109,9 @@ impl ServiceContext {
         lease: i64,
         value: Bytes,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
-        let put = pb::PutRequest { key: key.clone(), value, lease, ..Default::default() };
+        let ignore_lease = lease == 0;
+        let put =
+            pb::PutRequest { key: key.clone(), value, lease, ignore_lease, ..Default::default() };
         let txn = pb::TxnRequest {
             compare: vec![compare_create_revision(key.clone(), created)],
             success: vec![write(put)],
@@ -163,10 +167,18 @@ impl Stream for Observation {
             },
         };
         self.next = None;
-        // Only this error tells the client to go on at another member. As in etcd, all others end
-        // the stream without an error.
-        Poll::Ready((ended.code() == Code::Unavailable).then_some(Err(ended)))
+        Poll::Ready(needs_action(&ended).then_some(Err(ended)))
     }
+}
+
+/// Whether the client must go to another member, or get other credentials. As in etcd, all other errors end the
+/// stream as if it were complete, and the client observes again.
+fn needs_action(ended: &Status) -> bool {
+    // The errors of the inner watch have lost their codes.
+    let is_cause = |why: Denial| ended.message().ends_with(refusal::status(why.into()).message());
+    let denials =
+        [Denial::PermissionDenied, Denial::NoUserName, Denial::InvalidToken, Denial::OldRevision];
+    ended.code() == Code::Unavailable || denials.into_iter().any(is_cause)
 }
 
 struct Observer {

@@ -184,10 +184,7 @@ impl ServiceContext {
         };
         let identity = match &self.info.authentication.tokens {
             TokenKind::None => None,
-            TokenKind::Simple => {
-                let holder = self.simple_token_user(token).await;
-                holder.map(|user| Identity { user, revision: now() })
-            }
+            TokenKind::Simple => self.simple_token_user(token).await,
             TokenKind::Signed(keys) => self.signed_token_user(keys, token).await,
         };
         identity.map(Some).ok_or_else(|| {
@@ -199,7 +196,7 @@ impl ServiceContext {
 
     /// The user of a simple token. The token ends with the index of the entry before the one that
     /// created it, so a member that has not applied that entry yet waits before it decides.
-    async fn simple_token_user(&self, token: &str) -> Option<String> {
+    async fn simple_token_user(&self, token: &str) -> Option<Identity> {
         let (_, entry) = token.split_once('.')?;
         let made = Index(entry.parse().ok()?);
         if self.handle.latest_on_shard().index <= made {
@@ -207,7 +204,10 @@ impl ServiceContext {
             // invalid.
             self.handle.read().await.ok()?;
         }
-        self.handle.tokens().holder(self.info.timing.now(), token).map(str::to_owned)
+        // Taken first, so that a token never gets the revision of the change that revokes it.
+        let revision = self.handle.latest_on_shard().auth.revision();
+        let user = self.handle.tokens().holder(self.info.timing.now(), token)?.to_owned();
+        Some(Identity { user, revision })
     }
 
     /// The user of a signed token. A member that may lack the user's newest password catches up before it refuses.
@@ -245,6 +245,17 @@ impl ServiceContext {
             return Ok(());
         }
         Err(refusal::status(Denial::NoUserName.into()))
+    }
+
+    /// Like [`admit_root`](Self::admit_root), for a request that goes through the log. No member checks its
+    /// credentials when it is applied, so this one catches up first: they may have been revoked.
+    pub(super) async fn admit_root_proposal<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        if self.handle.is_auth_enabled() {
+            // A caller without credentials need not wait for a quorum.
+            self.admit_known(request).await?;
+            self.handle.read().await.map_err(refusal::status)?;
+        }
+        self.admit_root(request).await
     }
 
     /// Refuses a request whose user may not use the lease in this way.

@@ -83,7 +83,7 @@ impl pb::KvService for ServiceContext {
         &self,
         request: Request<pb::CompactionRequest>,
     ) -> Result<Response<pb::CompactionResponse>, Status> {
-        self.admit_root(&request).await?;
+        self.admit_root_proposal(&request).await?;
         let by = self.extract_caller(&request).compacting(request.get_ref());
         let request = request.into_inner();
         let command = Command::Compact { revision: request.revision, physical: request.physical };
@@ -181,8 +181,9 @@ impl ServiceContext {
     pub(super) async fn serve_txn(
         &self,
         by: CallerIdentity,
-        request: pb::TxnRequest,
+        mut request: pb::TxnRequest,
     ) -> Result<Outlined<pb::TxnResponse>, Status> {
+        clear_negative_revisions(&mut request);
         let by = by.transacting(&request);
         let read_only = request::is_read_only(&request);
         if read_only {
@@ -381,6 +382,18 @@ async fn read_written(
     let read =
         account.read(view, |kv, mark| kv.outline_written_as_of(mark, Arc::clone(&command))).await;
     Ok(Outlined::of(read.map_err(|_| Status::resource_exhausted(why))?, |reply| reply))
+}
+
+/// A negative revision means the newest, like zero. But when a transaction is applied, it counts as compacted.
+fn clear_negative_revisions(txn: &mut pb::TxnRequest) {
+    use pb::request_op::Request as Inside;
+    for op in txn.success.iter_mut().chain(&mut txn.failure) {
+        match &mut op.request {
+            Some(Inside::RequestRange(range)) => range.revision = range.revision.max(0),
+            Some(Inside::RequestTxn(inner)) => clear_negative_revisions(inner),
+            _ => {}
+        }
+    }
 }
 
 /// The bytes that a transaction may add to the database, even if it is invalid: those of its more

@@ -50,6 +50,8 @@ impl pb::LeaseService for ServiceContext {
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
         self.admit_known(&request).await?;
         let by = self.extract_caller(&request).revoking(request.get_ref());
+        // Root deletes a lease's keys without a check of the auth revision.
+        self.identify_administrator(&by).await?;
         let request = request.into_inner();
         let command = Command::Revoke { lease: LeaseId(request.id) };
         let operation =

@@ -42,7 +42,7 @@ impl pb::MaintenanceService for ServiceContext {
             CallRecord::of(&request).only_reads();
             self.admit_known(&request).await?;
         } else {
-            self.admit_root(&request).await?;
+            self.admit_root_proposal(&request).await?;
         }
         let by = self.extract_caller(&request);
         let mut request = request.into_inner();
@@ -195,7 +195,7 @@ impl pb::MaintenanceService for ServiceContext {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        self.admit_root(&request).await?;
+        self.admit_root_proposal(&request).await?;
         let by = self.extract_caller(&request);
         let version = self.downgrade_to(&by, request.into_inner()).await?;
         let header = self.header_now(self.handle.latest().kv.revision());

@@ -2,6 +2,7 @@
 //!
 //! Each test states the results of both, so it also tells when a release of etcd has caught up.
 
+mod passwords;
 mod store;
 mod tokens;
 mod tools;

@@ -1,14 +1,16 @@
 //! Reads, history and limits.
 
 use super::with_both;
+use crate::users::channel;
+use futures_util::future::join_all;
 use keel_testing::calls::{
-    ask, call_within, put, put_request, retry, sized_put_request, txn_request,
+    ask, call_within, get, get_request, put, put_request, retry, sized_put_request, txn_request,
 };
 use keel_testing::cluster::Cluster;
-use keel_testing::server::Server;
+use keel_testing::files;
 use keel_testing::wait::{TIMEOUT, such_that, until};
-use keel_testing::{block_on, files, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
+use pb::kv_client::KvClient;
 use std::time::Duration;
 
 #[test]
@@ -51,28 +53,74 @@ fn history_need_not_stop_writes() {
     });
 }
 
-/// Only keel runs it, since it edits a file that etcd does not have.
+#[test]
+fn a_write_that_is_refused_for_lack_of_space_has_not_happened() {
+    with_both(async |it| {
+        // The store fills while writes are in flight. etcd measures it at each commit.
+        let has_refused_key = async || {
+            let mut server =
+                it.start(&["--quota-backend-bytes=70000", "--backend-batch-limit=1"]).await;
+            let addr = server.endpoint();
+            let kv = KvClient::new(channel(addr));
+            let is_stored_but_refused = async |nth: u32| {
+                let key = nth.to_string();
+                let answer = kv.clone().put(sized_put_request(&key, 1000)).await;
+                let is_refused = answer.is_err_and(|why| why.message().contains("space exceeded"));
+                is_refused && get(addr, &key).await.is_some()
+            };
+            let results = join_all((0..100).map(is_stored_but_refused)).await;
+            server.lose_data();
+            results.contains(&true)
+        };
+        match it.are_ours() {
+            true => assert!(!has_refused_key().await),
+            false => until("a refused write is stored", has_refused_key).await,
+        }
+    });
+}
+
 #[test]
 fn retention_survives_restarts() {
-    block_on(async {
-        let mut server = Server::start_with(&ours(), &["--auto-compaction-retention=1h"]);
-        for _ in 0..3 {
-            put(server.endpoint(), "key", "old").await;
-        }
-        server.restart().await;
-        put(server.endpoint(), "key", "new").await;
+    with_both(async |it| {
+        let mut server = it.start(&["--auto-compaction-retention=1h"]).await;
+        let old = put(server.endpoint(), "key", "old").await;
         server.stop();
-        // The member was switched off for a long time.
-        let file = server.data_dir().join("member/keel.starts");
-        let sample = files::read_to_string(&file);
-        files::write(&file, format!("0{}", sample.trim_start_matches(char::is_numeric)));
-        server.launch.add_flags(&["--auto-compaction-retention=30s"]);
+        server.revive().await;
+        let new = put(server.endpoint(), "key", "new").await;
+        server.stop();
+        // The member is switched off for longer than the retention. keel's is long, so that its second
+        // compaction cannot hide the first.
+        if it.are_ours() {
+            let file = server.data_dir().join("member/keel.starts");
+            let sample = files::read_to_string(&file);
+            files::write(&file, format!("0{}", sample.trim_start_matches(char::is_numeric)));
+        } else {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+        }
+        server.launch.add_flags(&[format!("--auto-compaction-retention={}s", it.either(30, 2))]);
         server.revive().await;
         let compacted = async || {
             let hash = retry(server.endpoint(), &pb::HashKvRequest::default()).await;
             such_that(hash.compact_revision, |revision| *revision > 0)
         };
-        assert_eq!(until("it compacts", compacted).await, 4);
+        // etcd compacts nothing until this start is itself older than the retention.
+        assert_eq!(until("it compacts", compacted).await, it.either(old, new));
+    });
+}
+
+#[test]
+fn a_compaction_keeps_a_key_that_its_revision_has_deleted_and_put() {
+    with_both(async |it| {
+        let server = it.start(&[]).await;
+        let addr = server.endpoint();
+        let revision = put(addr, "key", "old").await + 1;
+        it.ctl(&server).run_with_input("txn", b"\ndel key --from-key\nput key new\n\n\n").ok();
+        ask(addr, &pb::CompactionRequest { revision, physical: true }).await;
+        let read = call_within(TIMEOUT, addr, &get_request("key")).await;
+        assert_eq!(
+            read.is_ok_and(|read| read.kvs.iter().any(|kv| kv.value == "new")),
+            it.are_ours()
+        );
     });
 }
 
