@@ -153,8 +153,9 @@ impl fmt::Display for Wait {
             ),
             Wait::Misplaced => f.write_str(
                 "its cluster to list this member at its new peer URL: if it has moved, put that URL into \
-                 --autopilot-peers, stop its original and start the other members; if they are lost, run \
-                 `etcdctl autopilot recover`; if it is a copy, empty its data directory",
+                 --autopilot-peers, stop its original and start the other members; if they already serve, run \
+                 `etcdctl member update` there; only if they are lost, run `etcdctl autopilot recover`; if it is a \
+                 copy, empty its data directory",
             ),
             Wait::Update(id, url) => write!(
                 f,

@@ -34,7 +34,10 @@ impl Fleet<'_> {
             let waiting = |wait: Wait| {
                 those(&|at| self.page(at).is_some_and(|it| it.activity == wait.to_string()))
             };
-            let is_stranded = self.rollout.is_done() && !waiting(Wait::Misplaced).is_empty();
+            // With all volumes left, a move must need no recovery.
+            let is_stranded = holders != deployed
+                && self.rollout.is_done()
+                && !waiting(Wait::Misplaced).is_empty();
             // The other cluster is gone, which only an operator can know.
             waiting(Wait::TwoClusters).into_iter().for_each(|at| self.restart(at));
             self.update_members_for(|_, url| Wait::Restart(url));
