@@ -3,6 +3,9 @@
 //! A seed chooses the place, the route and the kind of stop here, and the workload in the program in
 //! `cli/tests/clients/generator`. etcd runs first, and keel gets half as much disk space again as that has used.
 //! `KEEL_SEEDS=0..100` sets the seeds; most need optimised programs.
+//!
+//! etcd takes most of the time. `KEEL_SCREEN=1` assumes instead that it serves everything on the disk space of an empty
+//! member. That asks more of keel, so only the seeds that fail then need a full run.
 
 mod place;
 mod volume;
@@ -33,6 +36,9 @@ const NOT_SERVED: i32 = 1;
 /// The room of a volume that no workload fills, and that of the smallest one.
 const ROOM_MAX: u64 = 4 << 30;
 const ROOM_MIN: u64 = 64 << 20;
+
+/// The two WAL files that etcd allocates at its start.
+const EMPTY_ETCD_BYTES: u64 = 128_000_000;
 
 #[test]
 fn keel_serves_what_etcd_serves_and_restarts() {
@@ -114,7 +120,11 @@ impl Workload<'_> {
     /// The outcomes of etcd and of keel. An error is one of the volumes.
     fn compare(&self, etcd: &Path) -> io::Result<(Served, Served)> {
         let mut rooms = vec![ROOM_MAX; 1 + usize::from(self.place.has_wal_volume)];
-        let (theirs, needs) = self.measure("etcd", etcd, &rooms)?;
+        let (theirs, needs) = match env::var_os("KEEL_SCREEN") {
+            Some(_) if self.place.has_wal_volume => (Ok(()), vec![0, EMPTY_ETCD_BYTES]),
+            Some(_) => (Ok(()), vec![EMPTY_ETCD_BYTES]),
+            None => self.measure("etcd", etcd, &rooms)?,
+        };
         if theirs.is_ok() {
             rooms = needs.iter().map(|need| (need * 3 / 2).max(ROOM_MIN)).collect();
         }
