@@ -11,7 +11,7 @@ mod watches;
 use keel_testing::files::temp_dir;
 use keel_testing::server::Server;
 use keel_testing::tool::Tool;
-use keel_testing::{block_on, in_parallel, ours, releases};
+use keel_testing::{block_on, in_parallel, ours, releases, skipped};
 use std::path::PathBuf;
 use tempfile::TempDir;
 
@@ -31,6 +31,18 @@ fn with_both(test: impl AsyncFn(&Programs) + Sync) {
 }
 
 impl Programs {
+    /// Provokes a race, which keel must never lose. etcd may be lucky, and the test then counts as skipped.
+    async fn race(&self, is_lost: impl AsyncFn() -> bool) {
+        for _ in 0..self.either(3, 8) {
+            if is_lost().await {
+                return assert!(!self.are_ours(), "keel has lost the race");
+            }
+        }
+        if !self.are_ours() {
+            skipped("etcd has not lost its race");
+        }
+    }
+
     fn are_ours(&self) -> bool {
         self.etcd == ours()
     }

@@ -72,10 +72,7 @@ fn a_write_that_is_refused_for_lack_of_space_has_not_happened() {
             server.lose_data();
             results.contains(&true)
         };
-        match it.are_ours() {
-            true => assert!(!has_refused_key().await),
-            false => until("a refused write is stored", has_refused_key).await,
-        }
+        it.race(has_refused_key).await;
     });
 }
 

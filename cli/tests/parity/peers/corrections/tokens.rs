@@ -96,10 +96,7 @@ fn a_member_that_lags_lets_no_revoked_token_read_write_or_administer() {
         let round = async || {
             until("the password changes", async || admits_revoked_token(&cluster).await).await
         };
-        match it.are_ours() {
-            true => assert_eq!([round().await, round().await, round().await], [false; 3]),
-            false => until("the token is admitted", round).await,
-        }
+        it.race(round).await;
     });
 }
 
