@@ -117,7 +117,7 @@ impl MappedTail {
 /// Starts to read the pages of all slices at once. A fault would wait for each of them, and push others out
 /// with the half megabyte around it.
 ///
-/// That takes a system call for each slice, so it is done only if this thread has read from a device lately.
+/// That can take a system call for each slice, so it is done only if this thread has read from a device lately.
 pub(super) fn read_ahead(slices: &mut dyn Iterator<Item = &[u8]>) {
     /// The calls without a read after which everything is taken to be in memory. They are many, because reads
     /// of what is in memory come between the others, and a window that is not announced costs as much as
@@ -154,9 +154,16 @@ pub(super) fn read_ahead(slices: &mut dyn Iterator<Item = &[u8]>) {
     if quiet >= QUIET_CALLS {
         return;
     }
+    let mut advised = 0..0;
     for slice in slices {
         let in_page = slice.as_ptr().addr() % page_size();
         let page = slice.as_ptr().wrapping_sub(in_page).cast_mut();
+        let end = (slice.as_ptr().addr() + slice.len()).next_multiple_of(page_size());
+        // Small keys that were written together share their pages.
+        if advised.start <= page.addr() && end <= advised.end {
+            continue;
+        }
+        advised = page.addr()..end;
         // SAFETY: this advice changes neither the content nor the rights of any memory.
         unsafe { libc::madvise(page.cast(), in_page + slice.len(), libc::MADV_WILLNEED) };
     }
