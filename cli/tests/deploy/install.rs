@@ -20,6 +20,7 @@ fn an_installed_server_puts_and_gets_on_each_runtime() {
     let (repository, root) = (kept.join("repository"), temp_dir());
     commit_sources(&repository);
     copy_built_dependencies(&kept.join("target/debug"));
+    forget_own_crates(&kept.join("target/debug"));
     // Cargo looks for its configuration above the directory in which it runs.
     let mut install = Command::new(env!("CARGO"));
     install.current_dir(root.path());
@@ -70,5 +71,15 @@ fn copy_built_dependencies(to: &Path) {
             !name.contains("keel") && (folder != "deps" || name.starts_with("lib"))
         });
         ToolOutput::of(Command::new("cp").arg("-pRu").args(dependencies).arg(to.join(folder))).ok();
+    }
+}
+
+/// Cargo does not look for changes in its checkouts, and would install the crates of an earlier run.
+fn forget_own_crates(built: &Path) {
+    for entry in fs::read_dir(built.join(".fingerprint")).expect("it was just filled") {
+        let entry = entry.expect("the directory can be listed");
+        if entry.file_name().to_string_lossy().starts_with("keel-") {
+            fs::remove_dir_all(entry.path()).expect("a fingerprint can be removed");
+        }
     }
 }
