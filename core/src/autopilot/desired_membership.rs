@@ -70,6 +70,11 @@ impl DesiredMembership {
         wishes.values().find_map(|wish| self.obstacle(wish, &wishes, false))
     }
 
+    /// Whether any flags ask for a URL that it lacks.
+    pub(super) fn is_disputed(&self, cluster: u64, survey: &Survey) -> bool {
+        self.wishes(cluster, survey).values().any(|wish| !wish.is_subset(&self.peers))
+    }
+
     /// The flags that count: those of declared members, and of those that ask to become one.
     fn wishes<'a>(&self, cluster: u64, survey: &'a Survey) -> Wishes<'a> {
         let reports = survey.reports.iter().filter(|(url, report)| {

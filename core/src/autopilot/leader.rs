@@ -279,15 +279,9 @@ impl Decision<'_> {
     /// Gives the place of a silent URL to a host whose own flags ask for that: to a member after `member update`, or
     /// to an empty host that replaces a dead one. The others may be unable to restart without losing the quorum.
     fn reassign_place(&self, now: Instant) -> Option<DesiredMembership> {
-        let Decision { autopilot, cluster, declaration, survey, .. } = *self;
+        let Decision { cluster, declaration, survey, .. } = *self;
         let holder = |url| {
             cluster.members.iter().find(|(_, it)| it.peer_urls.contains(url)).map(|(id, _)| *id)
-        };
-        let is_dead = |id| {
-            autopilot
-                .silent_since
-                .get(&id)
-                .is_some_and(|since| autopilot.is_over(now, *since, SILENCE_PATIENCE))
         };
         let mut applicants = survey
             .reports
@@ -303,7 +297,12 @@ impl Decision<'_> {
                     dropped.find(|url| holder(url).is_none_or(|id| id == it.id))
                 }
                 MemberStage::Empty { .. } if declared.len() == declaration.peers.len() => {
-                    dropped.find(|url| holder(url).is_none_or(is_dead))
+                    // Each member that it names at a new URL has left a vacancy, and still needs that place.
+                    let additions = declared.difference(&declaration.peers);
+                    let renamed = additions.filter_map(holder).count();
+                    let spare = dropped.clone().filter(|url| holder(url).is_none()).nth(renamed);
+                    let is_dead = |id| self.is_dead(now, id);
+                    spare.or_else(|| dropped.find(|url| holder(url).is_some_and(is_dead)))
                 }
                 _ => None,
             };
@@ -316,32 +315,44 @@ impl Decision<'_> {
         let others = self.cluster.members.iter().filter(|(id, _)| **id != self.me);
         let serves = |id| self.is_healthy(id) || self.autopilot.sick.contains(&id);
         let mut useless = others.filter(|(id, member)| member.learner || !serves(**id));
-        // A voter may be on its way to a desired URL, unless an empty host is there.
-        let may_be_moving = self.unlisted().next().is_some() && self.add_learner().is_none();
         useless.find_map(|(id, member)| {
             let why = match self.declaration.includes(member) {
                 true => self.is_beyond_repair(now, *id, member).then_some(Removal::Lost)?,
-                false if may_be_moving && !member.learner => return None,
+                false if !member.learner && self.may_be_moving(now, *id) => return None,
                 false => Removal::Undeclared,
             };
             Some(Step::Remove(*id, why))
         })
     }
 
-    fn is_beyond_repair(&self, now: Instant, id: NodeId, member: &Member) -> bool {
-        let Autopilot { lost_since, silent_since, .. } = self.autopilot;
-        let has_lasted = |since: &BTreeMap<NodeId, Instant>, elections| {
-            since.get(&id).is_some_and(|since| self.autopilot.is_over(now, *since, elections))
+    /// Whether a voter that is not desired at its listed URL may only be changing its URL. The list, the desired
+    /// membership and the flags learn of that in any order.
+    fn may_be_moving(&self, now: Instant, id: NodeId) -> bool {
+        let Decision { cluster, declaration, survey, .. } = *self;
+        let may_be_its = |url| match survey.reports.get(url).map(|it| &it.stage) {
+            Some(MemberStage::Empty { .. }) => false,
+            Some(MemberStage::Running(it)) => it.id == id || !cluster.members.contains_key(&it.id),
+            Some(MemberStage::Damaged | MemberStage::Recovering) | None => true,
         };
+        self.unlisted().any(may_be_its)
+            || declaration.is_disputed(cluster.id, survey) && !self.is_dead(now, id)
+    }
+
+    fn is_dead(&self, now: Instant, id: NodeId) -> bool {
+        let since = self.autopilot.silent_since.get(&id);
+        since.is_some_and(|since| self.autopilot.is_over(now, *since, SILENCE_PATIENCE))
+    }
+
+    fn is_beyond_repair(&self, now: Instant, id: NodeId, member: &Member) -> bool {
         let is_lost = is_lost(self.survey, id, member);
         if member.learner {
             // A cluster takes one learner by default, and no write depends on a learner's copy.
-            return is_lost
-                || has_lasted(silent_since, SILENCE_PATIENCE) && self.add_learner().is_some();
+            return is_lost || self.is_dead(now, id) && self.add_learner().is_some();
         }
         let stage = self.survey.at(member).map(|report| &report.stage);
         let is_fetching = matches!(stage, Some(MemberStage::Empty { is_fetching: true, .. }));
-        is_lost && !is_fetching && has_lasted(lost_since, REPAIR_PATIENCE)
+        let is_overdue = |since: &Instant| self.autopilot.is_over(now, *since, REPAIR_PATIENCE);
+        is_lost && !is_fetching && self.autopilot.lost_since.get(&id).is_some_and(is_overdue)
     }
 
     /// Takes one new member at a time from learner to voter.
@@ -378,9 +389,11 @@ impl Decision<'_> {
         })
     }
 
-    /// A voter that is not declared, when all that stay are voters, and a quorum of them is healthy.
+    /// A voter that is not declared, when it is settled who stays, all of those vote, and a quorum of them is healthy.
     fn next_to_leave(&self) -> Option<(NodeId, &Member)> {
-        let is_complete = self.learners().next().is_none() && self.unlisted().next().is_none();
+        let is_complete = self.learners().next().is_none()
+            && self.unlisted().next().is_none()
+            && !self.declaration.is_disputed(self.cluster.id, self.survey);
         let healthy = self.staying().filter(|id| self.is_healthy(*id)).count();
         let undeclared = self.cluster.voters().filter(|(_, it)| !self.declaration.includes(it));
         // The sick go first: a smaller cluster might need them for its quorum.

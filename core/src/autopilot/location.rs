@@ -56,7 +56,7 @@ pub struct Relocation {
     pub id: NodeId,
     /// Where it answers.
     pub url: String,
-    /// The desired membership with the new URL, if it had the old one. The same entry commits it.
+    /// The desired membership with the new URL, if it had only the old one. The same entry commits it.
     pub desired: Option<DesiredMembership>,
 }
 
@@ -75,7 +75,7 @@ impl Relocation {
                 id: *id,
                 url: url.clone(),
                 desired: desired
-                    .filter(|it| it.includes(member))
+                    .filter(|it| it.includes(member) && !it.peers.contains(url))
                     .map(|it| it.replacing(&member.peer_urls, url)),
             })
         })

@@ -85,6 +85,9 @@ fn the_leader_lists_a_member_where_it_runs_but_not_its_copy() {
         found,
         Some(Relocation { id: NodeId(3), url: url(3), desired: Some(desired([1, 2, 3])) })
     );
+    let both =
+        Relocation::next(&after_move("leader voter voter+moved", 1, 3), Some(&desired([1, 3, 13])));
+    assert_eq!(both.map(|it| it.desired), Some(None), "the desired size stays");
     for (places, is_listed) in [
         ("leader voter gone copy=4", true),
         ("leader voter voter copy=4", false),
@@ -127,6 +130,36 @@ fn one_hosts_flags_take_only_a_vacant_or_dead_place() {
             is_taken,
             "{places} after {seconds} s"
         );
+    }
+}
+
+/// Member 4 gets the URL 14, while the host 6 replaces member 5. Only that host has the new flags.
+#[test]
+fn a_replacement_does_not_cost_a_renamed_member_its_place() {
+    let with = |more: [u64; 2]| -> Peers { [1, 2, 3].into_iter().chain(more).map(url).collect() };
+    let desire = |more| DesiredMembership { peers: with(more), ..DesiredMembership::default() };
+    let add = || Some(Step::AddLearner(NodeId(DRAWN + 6), url(6)));
+    for (places, committed, seconds, expected) in [
+        // The new host gets the dead member's place, not the URL that `member update` has vacated.
+        ("gone+moved gone empty", [4, 5], 59, None),
+        ("gone+moved gone empty", [4, 5], 60, Some(Step::Declare(desire([4, 6])))),
+        // Nobody leaves until it is known whose the vacant URL is.
+        ("gone+moved gone empty", [4, 6], 9999, add()),
+        ("gone silent empty", [14, 6], 9999, add()),
+        ("gone+moved gone voter", [4, 6], 9999, None),
+        ("voter+moved gone voter", [4, 6], 60, Some(Step::Remove(NodeId(5), Removal::Undeclared))),
+        // A member that has lost its place stays while the flags disagree.
+        ("gone+moved gone voter", [5, 6], 59, None),
+        ("voter+drained gone voter", [5, 6], 9999, None),
+    ] {
+        let mut survey = after_move(&format!("leader voter voter {places}"), 1, 5);
+        survey.reports.get_mut(&url(6)).expect("it answers").declared = with([14, 6]);
+        let mut autopilot = Autopilot::new(Duration::from_secs(1));
+        autopilot.observe(Instant(0), &survey);
+        let now = Instant(0).after(Duration::from_secs(seconds));
+        let step = autopilot.lead(now, &survey, Some(&desire(committed)));
+        let change = step.filter(|it| !matches!(it, Step::Wait(_)));
+        assert_eq!(change, expected, "{places} for {committed:?} after {seconds} s");
     }
 }
 
