@@ -306,6 +306,9 @@ mutants! {
     // Large writes.
     OmittedEventsLost: "Watches do not read the events that a batch omits.",
 
+    // Progress notifications.
+    PolledProgressAhead: "A watch that polls for progress is notified although it is behind.",
+
     // Restores.
     RestoresAnyDeployment: "Empty members take any cluster of a shared archive for their own.",
     RestoresSourceAgain: "A named source is restored again, although the own archive is newer.",
@@ -346,4 +349,7 @@ mutants! {
     RestoresLiveArchive: "New hosts restore an archive that their deployment is still writing.",
     BackupEvictsSource: "A restored cluster counts the members of its backup as removed.",
     CopyPassesForMove: "A member runs at a new peer URL that no operator has confirmed.",
+
+    // The archive's format.
+    CompressesBesideOlderMember: "The archive is compressed although a member cannot read that.",
 }

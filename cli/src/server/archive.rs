@@ -18,9 +18,12 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 pub(super) fn archive(settings: &Settings) -> Result<Option<Arc<dyn ArchiveWriter>>, ExitError> {
     let url = settings.text(flag!("archive-url"));
     if url.is_empty() {
-        for flag in
-            [flag!("archive-interval"), flag!("archive-retention"), flag!("archive-recipients")]
-        {
+        for flag in [
+            flag!("archive-interval"),
+            flag!("archive-retention"),
+            flag!("archive-compression"),
+            flag!("archive-recipients"),
+        ] {
             if settings.is_set(flag) {
                 return Err(ExitError::new(format!("--{flag} requires --archive-url")));
             }
@@ -42,7 +45,8 @@ pub(super) fn archive(settings: &Settings) -> Result<Option<Arc<dyn ArchiveWrite
         )));
     }
     let mut store = ArchiveStore::open(url, &public_servers())
-        .map_err(|failure| ExitError::new(format!("--archive-url: {failure}")))?;
+        .map_err(|failure| ExitError::new(format!("--archive-url: {failure}")))?
+        .with_compression(settings.parsed(flag!("archive-compression"))?);
     if settings.is_set(flag!("archive-recipients")) {
         let recipients = Recipients::parse(settings.text(flag!("archive-recipients")))
             .map_err(|failure| ExitError::new(format!("--archive-recipients: {failure}")))?;

@@ -154,7 +154,7 @@ fn the_archive_of_a_released_version_is_restored_whole() {
     }
 }
 
-fn unpack(name: &str, dir: &Path) {
+pub(crate) fn unpack(name: &str, dir: &Path) {
     let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/utl").join(name);
     Tool::new("tar").in_dir(dir).args("--extract --gzip --file").ok(&[packed]);
 }
@@ -257,7 +257,7 @@ fn read_the_past(dir: &Path, at: &str) {
     assert_contains(&early, "does not reach back to 2001-01-01T00:00:00Z");
 }
 
-fn first_piece(dir: &Path) -> PathBuf {
+pub(crate) fn first_piece(dir: &Path) -> PathBuf {
     let piece = objects(dir).into_iter().find(|path| path.ends_with("state-00000000"));
     piece.expect("the archive has a checkpoint")
 }

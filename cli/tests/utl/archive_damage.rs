@@ -10,6 +10,7 @@ use keel_core::archive::{
     CheckpointFolder, Heartbeat, RunName, TimelineFork, decode_run, encode_run,
 };
 use keel_core::wal::LoggedEntry;
+use keel_storage::compression::{decompress, decompress_run};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::server::Server;
 use keel_testing::tool::etcdutl;
@@ -70,7 +71,7 @@ fn joined(paths: &[&Path], change: impl FnOnce(&mut [LoggedEntry])) -> (PathBuf,
         paths[0].ancestors().nth(3).map(name_of).expect("a run is below its cluster's folder");
     let cluster = u64::from_str_radix(cluster, 16).expect("a cluster's folder is named by its id");
     let read = |path: &&Path| {
-        let object = Bytes::from(files::read(path));
+        let object = decompress_run(files::read(path).into()).expect("the run is intact");
         decode_run(cluster, &run_name(path), &object).expect("the run is intact")
     };
     let mut entries: Vec<_> = paths.iter().flat_map(read).collect();
@@ -231,7 +232,9 @@ fn the_retention_holds_while_nobody_writes() {
     let flags = [&archive, "--archive-interval=1s", "--archive-retention=1s"];
     let mut server = Server::start_with(&ours(), &flags);
     let holds_secret = || {
-        let mut contents = objects(dir).into_iter().filter_map(|path| fs::read(path).ok());
+        let stored = objects(dir).into_iter().filter_map(|path| fs::read(path).ok());
+        let mut contents =
+            stored.filter_map(|it| decompress(&it).or_else(|| decompress_run(it.into()).ok()));
         contents.any(|bytes| String::from_utf8_lossy(&bytes).contains(SECRET))
     };
     server.ctl().ok(&["put", "password", SECRET]);

@@ -5,6 +5,7 @@ mod archive;
 mod archive_damage;
 mod archive_losses;
 mod azure;
+mod compression;
 mod damage;
 mod encryption;
 mod faulty_proxy;

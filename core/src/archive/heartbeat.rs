@@ -1,12 +1,21 @@
 //! Heartbeats: empty objects whose names say that a line was seen to be restorable, and up to which
 //! moment. They tell a cluster in which nobody writes from one that is no longer archived, and they
 //! spare the next writer a long listing.
+//!
+//! A heartbeat of format 2 must stay a heartbeat to versions 0.2.0 and 0.3.0, which number, delete and monitor it.
+//! But their writers must not check its objects. So it is **masked**: it names an empty checkpoint beyond
+//! every entry, and at least one run after that. Such a writer finds nothing missing, cannot confirm the count of
+//! runs either, and takes a checkpoint of its own.
 
+use super::ArchiveFormat;
 use super::names::{CheckpointFolder, CheckpointSize, RunMark, numbers};
 use crate::types::Index;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
+
+/// The bit that a masked heartbeat sets in its checkpoint's index. Older versions parse no higher one.
+const INDEX_MASK: u64 = 1 << 62;
 
 /// A checkpoint as a listing shows it while it is whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,7 +58,7 @@ pub struct Heartbeat {
     pub mark: Option<RunMark>,
     /// The runs that hold any entry from the last one of the checkpoint to `last`.
     pub runs: RunTally,
-    /// The checkpoint from which runs lead to `last`.
+    /// The checkpoint from which runs lead to `last`. In a compressed timeline it is masked, and names no folder.
     pub checkpoint: StoredCheckpoint,
 }
 
@@ -80,6 +89,38 @@ impl Heartbeat {
             checkpoint: StoredCheckpoint { folder, size: CheckpointSize { objects, bytes } },
         };
         (mark <= last && last <= u64::MAX / 2 && heartbeat.to_string() == name).then_some(heartbeat)
+    }
+
+    /// The format that a restore of its point in time needs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn format(&self) -> ArchiveFormat {
+        match self.checkpoint.folder.index.0 & INDEX_MASK {
+            0 => ArchiveFormat::Plain,
+            _ => ArchiveFormat::Compressed,
+        }
+    }
+
+    /// This heartbeat as a format stores it.
+    pub(super) fn stored_in(mut self, format: ArchiveFormat) -> Heartbeat {
+        if format == ArchiveFormat::Compressed {
+            self.checkpoint.folder.index.0 |= INDEX_MASK;
+            self.checkpoint.size = CheckpointSize::default();
+            self.runs.count += 1;
+        }
+        self
+    }
+
+    /// This heartbeat with its real checkpoint and runs. Masking has lost the checkpoint's size.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unmasked(mut self) -> Heartbeat {
+        if self.format() == ArchiveFormat::Compressed {
+            self.checkpoint.folder.index.0 &= !INDEX_MASK;
+            self.checkpoint.size = CheckpointSize::UNKNOWN;
+            self.runs.count = self.runs.count.saturating_sub(1);
+        }
+        self
     }
 
     /// The heartbeats of a listing, oldest first.

@@ -12,6 +12,8 @@ use bytes::Bytes;
 
 const MAGIC: &[u8; 8] = b"keel.run";
 const VERSION: u32 = 1;
+/// The magic and the version 2. A Zstandard frame follows, which holds a log object of version 1.
+pub const COMPRESSED_RUN_HEADER: &[u8] = b"keel.run\x02\0\0\0";
 /// The size of the header: magic, version, CRC, cluster, first index, number of entries.
 pub(super) const HEADER_BYTES: usize = 40;
 /// The size of the fields before an entry's data.
@@ -68,7 +70,7 @@ impl RunMark {
     }
 }
 
-/// Decodes the object of this name. The entries share its bytes.
+/// Decodes the object of this name, after any decompression. The entries share its bytes.
 ///
 /// # Errors
 ///

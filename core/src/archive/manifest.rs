@@ -1,6 +1,6 @@
 //! The manifest of an archived checkpoint: it is written after all pieces of the snapshot.
 
-use super::SnapshotInfo;
+use super::{ArchiveFormat, SnapshotInfo};
 use crate::storage::state::codec::FieldReader;
 use crate::storage::wal::checksum;
 use crate::types::{Index, Term};
@@ -8,7 +8,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 const MAGIC: &[u8; 8] = b"keel.arc";
-const VERSION: u32 = 1;
 
 /// Describes a snapshot, which is a database file of etcd's format cut into pieces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,7 +16,7 @@ pub struct ArchiveManifest {
     pub cluster: u64,
     /// The snapshot.
     pub snapshot: SnapshotInfo,
-    /// The length and the CRC-32 of each piece.
+    /// The length and the CRC-32 of each piece, before any compression.
     pub pieces: Vec<(u32, u32)>,
 }
 
@@ -41,12 +40,14 @@ impl ArchiveManifest {
         self.pieces.get(number).copied().is_some_and(fits)
     }
 
-    pub(super) fn encode(&self) -> Bytes {
+    /// The formats differ only in the version, which keeps older programs from reading compressed pieces.
+    pub(super) fn encode(&self, format: ArchiveFormat) -> Bytes {
+        let version = format as u32;
         let SnapshotInfo { index, term, revision, compacted, hash, bytes } = self.snapshot;
         let count = u32::try_from(self.pieces.len()).expect("a snapshot has fewer pieces");
         let mut out = Vec::with_capacity(72 + self.pieces.len() * 8);
         out.extend_from_slice(MAGIC);
-        out.extend_from_slice(&VERSION.to_le_bytes());
+        out.extend_from_slice(&version.to_le_bytes());
         out.extend_from_slice(&[0; 4]);
         out.extend_from_slice(&self.cluster.to_le_bytes());
         out.extend_from_slice(&index.0.to_le_bytes());
@@ -60,7 +61,7 @@ impl ArchiveManifest {
             out.extend_from_slice(&len.to_le_bytes());
             out.extend_from_slice(&crc.to_le_bytes());
         }
-        let crc = checksum(VERSION, &[&out[16..]]);
+        let crc = checksum(version, &[&out[16..]]);
         out[12..16].copy_from_slice(&crc.to_le_bytes());
         Bytes::from(out)
     }
@@ -76,11 +77,12 @@ impl ArchiveManifest {
         if reader.take(MAGIC.len()).ok_or(SHORT)? != MAGIC {
             return Err("it is not a manifest");
         }
-        if reader.u32().ok_or(SHORT)? != VERSION {
+        let version = reader.u32().ok_or(SHORT)?;
+        if !(ArchiveFormat::Plain as u32..=ArchiveFormat::Compressed as u32).contains(&version) {
             return Err("its format is of a version that this program cannot read");
         }
         let crc = reader.u32().ok_or(SHORT)?;
-        if object.get(16..).map(|rest| checksum(VERSION, &[rest])) != Some(crc) {
+        if object.get(16..).map(|rest| checksum(version, &[rest])) != Some(crc) {
             return Err("its checksum is wrong");
         }
         let cluster = reader.u64().ok_or(SHORT)?;

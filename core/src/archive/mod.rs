@@ -26,6 +26,7 @@
 //! only about what this code has decided.
 
 mod compat;
+mod format;
 mod heartbeat;
 mod labels;
 mod log_object;
@@ -41,10 +42,14 @@ mod verifier;
 
 #[allow(deprecated, reason = "programs that use it are told")]
 pub use compat::{ArchiveLine, LineFork, LineSurvey};
+#[doc(hidden)]
+pub use format::{ArchiveFormat, Compress, DECOMPRESSED_BYTES_MAX};
 pub use heartbeat::{Heartbeat, RunTally, StoredCheckpoint};
 pub(crate) use labels::digest;
 #[doc(hidden)]
 pub use labels::{ArchiveLabel, ArchiveOwner};
+#[doc(hidden)]
+pub use log_object::COMPRESSED_RUN_HEADER;
 pub use log_object::merge::RunMerge;
 pub use log_object::{decode_run, encode_run, run_before, run_with};
 pub use manifest::ArchiveManifest;

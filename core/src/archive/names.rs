@@ -253,6 +253,9 @@ impl fmt::Display for CheckpointSize {
 }
 
 impl CheckpointSize {
+    /// Stands for the size that the checkpoint's own listing names. No listing reaches this value.
+    pub(super) const UNKNOWN: CheckpointSize = CheckpointSize { objects: 0, bytes: 1 };
+
     /// The size of this name.
     #[must_use]
     pub fn parse(name: &str) -> Option<CheckpointSize> {

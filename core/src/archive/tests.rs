@@ -1,8 +1,8 @@
 //! Tests of the names and formats.
 
 use super::{
-    ArchiveManifest, CheckpointFolder, CheckpointObject, Heartbeat, RunName, SnapshotInfo,
-    Timeline, decode_run, encode_run, run_before, run_with,
+    ArchiveFormat, ArchiveManifest, CheckpointFolder, CheckpointObject, Heartbeat, RunName,
+    SnapshotInfo, Timeline, decode_run, encode_run, run_before, run_with,
 };
 use crate::entry::{EntryKind, RawEntry};
 use crate::storage::wal::LoggedEntry;
@@ -54,13 +54,16 @@ fn a_manifest_is_read_as_it_was_written_and_any_change_is_seen() {
     manifest.add(b"four");
     manifest.add(b"to");
     assert!(manifest.fits(1, b"to") && !manifest.fits(1, b"ot") && !manifest.fits(2, b""));
-    let object = manifest.encode();
-    assert_eq!(ArchiveManifest::decode(&object), Ok(manifest));
-    for at in 0..object.len() {
-        let mut changed = object.to_vec();
-        changed[at] ^= 1;
-        assert!(ArchiveManifest::decode(&changed).is_err(), "byte {at}");
-        assert!(ArchiveManifest::decode(&object[..at]).is_err(), "cut at {at}");
+    for (format, version) in [(ArchiveFormat::Plain, 1), (ArchiveFormat::Compressed, 2)] {
+        let object = manifest.encode(format);
+        assert_eq!(object[8], version);
+        assert_eq!(ArchiveManifest::decode(&object).as_ref(), Ok(&manifest));
+        for at in 0..object.len() {
+            let mut changed = object.to_vec();
+            changed[at] ^= 1;
+            assert!(ArchiveManifest::decode(&changed).is_err(), "byte {at}");
+            assert!(ArchiveManifest::decode(&object[..at]).is_err(), "cut at {at}");
+        }
     }
 }
 
@@ -88,7 +91,7 @@ fn archives_of_earlier_releases_stay_readable() {
         (7, 5, -1)
     );
     assert!(manifest.fits(0, b"four") && manifest.fits(1, b"to"));
-    assert_eq!(manifest.encode(), bytes(MANIFEST));
+    assert_eq!(manifest.encode(ArchiveFormat::Plain), bytes(MANIFEST));
 }
 
 #[test]
@@ -132,6 +135,19 @@ fn names_lead_back_and_others_are_none() {
     assert_eq!(Heartbeat::parse(&name.replace("-103-", "-105-")), None, "a command after the end");
     assert_eq!(Timeline::parse("18c00000001-beef"), None);
     assert_eq!(CheckpointFolder::parse("ff-3-c8-18c00000001-1"), None);
+}
+
+#[test]
+fn a_heartbeat_of_format_2_is_masked() {
+    let start = "fffffffd-18c00000009-104-103-8ecaead4";
+    let parse = |rest| Heartbeat::parse(&[start, rest].join("-")).expect("a heartbeat");
+    let plain = parse("3-200-2-8050_00000000000000ff-3-c8-18c00000001-1");
+    let masked = parse("4-200-0-0_40000000000000ff-3-c8-18c00000001-1");
+    for (format, stored) in [(ArchiveFormat::Plain, plain), (ArchiveFormat::Compressed, masked)] {
+        assert_eq!((plain.stored_in(format), stored.format()), (stored, format));
+        let Heartbeat { runs, checkpoint, .. } = stored.unmasked();
+        assert_eq!((runs, checkpoint.folder), (plain.runs, plain.checkpoint.folder));
+    }
 }
 
 #[test]

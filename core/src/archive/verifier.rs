@@ -17,7 +17,7 @@ use super::requests::{Answer, Requests};
 use super::timeline::fill::{FillOutcome, RunFill};
 use super::timeline::search::TimelineEnd;
 use super::timeline::survey::EntryGap;
-use super::{ArchiveTask, TaskResult};
+use super::{ArchiveFormat, ArchiveTask, TaskResult};
 use crate::storage::wal::{LogSource, Unreadable};
 use crate::types::{Index, Instant, Term};
 use alloc::boxed::Box;
@@ -157,6 +157,7 @@ impl TimelineVerifier {
         now: Instant,
         date: u64,
         end: &TimelineEnd,
+        format: ArchiveFormat,
     ) -> Option<ArchiveTask> {
         let checkpoint = self.relied?;
         match self.step {
@@ -172,7 +173,8 @@ impl TimelineVerifier {
                 let runs = RunTally::default();
                 let claim = Heartbeat { number: 0, time: date, last, mark, runs, checkpoint };
                 let TimelineVerifier { checked, inherited, trusting_checks, .. } = *self;
-                let basis = CheckBasis { checked, is_full: trusting_checks == 0, inherited };
+                let basis =
+                    CheckBasis { checked, is_full: trusting_checks == 0, inherited, format };
                 let check = TimelineCheck::new(self.options.cluster, line, claim, basis);
                 self.step = VerifierStep::Check(Box::new(check), at);
             }
@@ -254,7 +256,7 @@ impl TimelineVerifier {
         let relied = self.relied.map(|it| it.folder);
         assert!(relied == Some(heartbeat.checkpoint.folder), "a new checkpoint ends a check");
         assert!(heartbeat.last >= self.checked, "heartbeats never go back");
-        let log_bytes = is_full.then(|| check.log_bytes());
+        let (stored, log_bytes) = (check.heartbeat(), is_full.then(|| check.log_bytes()));
         self.trusting_checks = match is_full {
             true => check.listed / LISTED_PER_CHECK,
             false => self.trusting_checks.saturating_sub(1),
@@ -267,7 +269,7 @@ impl TimelineVerifier {
         } else {
             VerifierStep::Delete(old, until)
         };
-        Finding::Restorable(heartbeat, at, log_bytes)
+        Finding::Restorable(stored, at, log_bytes)
     }
 
     /// Lost runs are written again, once. After that, only a checkpoint helps.

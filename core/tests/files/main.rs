@@ -3,6 +3,7 @@
 mod ahead;
 mod archive;
 mod archive_checks;
+mod archive_formats;
 mod codec;
 mod crash;
 mod damage;

@@ -21,6 +21,7 @@ pub struct ArchiveStore {
     store: Arc<dyn ObjectStore>,
     root: Path,
     pub(crate) keys: ArchiveKeys,
+    allows_compression: bool,
 }
 
 impl fmt::Debug for ArchiveStore {
@@ -51,7 +52,28 @@ impl ArchiveStore {
             StorageUrl::File(path) => format!("file://{}", path.display()),
             object @ StorageUrl::Object { .. } => object.to_string(),
         };
-        Ok(ArchiveStore { url, creator, store, root, keys: ArchiveKeys::default() })
+        Ok(ArchiveStore {
+            url,
+            creator,
+            store,
+            root,
+            keys: ArchiveKeys::default(),
+            allows_compression: true,
+        })
+    }
+
+    /// The same archive, whose new objects a server may compress or not.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_compression(self, allows_compression: bool) -> ArchiveStore {
+        ArchiveStore { allows_compression, ..self }
+    }
+
+    /// Whether a server may compress new objects.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn allows_compression(&self) -> bool {
+        self.allows_compression
     }
 
     fn path(&self, name: &str) -> Path {

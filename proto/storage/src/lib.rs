@@ -13,6 +13,8 @@
 
 mod archive_store;
 mod background_sync;
+#[doc(hidden)]
+pub mod compression;
 mod data_dir;
 pub mod encryption;
 mod entropy;

@@ -139,7 +139,8 @@ pub(crate) fn check_unforked(
 ) -> Result<(), Violation> {
     let earlier = copied.iter().filter(|(_, (date, _))| *date < heartbeat.time);
     let mut runs = earlier.filter_map(|(name, _)| run_of(name, cluster));
-    match runs.find(|(of, run)| *of == line && run.last > heartbeat.checkpoint.folder.index) {
+    let checkpoint = heartbeat.unmasked().checkpoint.folder.index;
+    match runs.find(|(of, run)| *of == line && run.last > checkpoint) {
         Some((_, run)) => Err(violation(format!("{line} gets {heartbeat} beside a copy's {run}"))),
         None => Ok(()),
     }

@@ -231,7 +231,7 @@ actions! {
 }
 
 /// The knobs that are read throughout a run, and so can be changed during it.
-pub(super) const CHANGEABLE_KNOBS: [&str; 11] = [
+pub(super) const CHANGEABLE_KNOBS: [&str; 12] = [
     "delay",
     "drop",
     "duplicate",
@@ -243,6 +243,7 @@ pub(super) const CHANGEABLE_KNOBS: [&str; 11] = [
     "store-faults",
     "store-losses",
     "store-refuses",
+    "compressing",
 ];
 
 impl Action {

@@ -67,6 +67,8 @@ knobs! {
     "members", members: u64 as u64 = 3, in 1..=32, on EVERYWHERE;
     /// Number of members that may be added later. Their numbers follow those of the initial ones.
     "spare", spare: u64 as u64 = 0, in 0..=32, on EVERYWHERE;
+    /// Whether those are shadows until they vote: 0 or 1.
+    "shadow", shadow: u64 as u64 = 0, in 0..=1, on CORE;
     /// Number of members, from `n1` on, that have the highest `--leader-priority`.
     "preferred", preferred: u64 as u64 = 0, in 0..=32, on EVERYWHERE;
     /// Number of members, from the last initial one back, that have the lowest.
@@ -85,6 +87,8 @@ knobs! {
     "sessions", sessions: u64 as u64 = 0, in 0..=10_000, on WORLD | REAL;
     /// How long a watcher needs for a response before it reads the next one.
     "linger", linger: Duration as Duration = Duration::ZERO, on CORE | WORLD | REAL;
+    /// How often a watcher requests progress; with zero, now and then.
+    "progress-poll", progress_poll: Duration as Duration = Duration::ZERO, on CORE;
     /// Number of keys that clients share.
     "keys", keys: u64 as u64 = 3, in 1..=1_000_000, on CORE | WORLD | REAL;
     /// The minimum size of the values that clients write.
@@ -139,6 +143,8 @@ knobs! {
     "compact-pause", compact_pause: Duration as Duration = Duration::ZERO, on SIMULATED;
     /// How far an archive of the cluster may be behind; zero means that there is none.
     "archive", archive: Duration as Duration = Duration::ZERO, on CORE | AUTOPILOT;
+    /// Share of starts in which a member knows the archive's compressed format.
+    "compressing", compressing: u64 as PerMille = 0, on CORE;
     /// Whether the deployment has an `--autopilot-name`: 0 or 1.
     "named", named: u64 as u64 = 1, in 0..=1, on AUTOPILOT;
     /// Whether the members are given root's password, and so must enable authentication: 0 or 1.
@@ -208,6 +214,10 @@ const fn micros(count: u64) -> Duration {
 }
 
 impl Knobs {
+    pub(crate) fn starts_as_shadow(&self, member: usize) -> bool {
+        self.shadow > 0 && member as u64 >= self.members
+    }
+
     pub(crate) fn leader_priority(&self, member: usize) -> u8 {
         let tie_breakers = self.members.saturating_sub(self.tie_breakers)..self.members;
         match member as u64 {

@@ -12,16 +12,18 @@ use crate::invariants::Violation;
 use crate::invariants::archive::{self as invariant, violation};
 use crate::invariants::committed::CommittedHistory;
 use crate::member::CLUSTER;
+use crate::random::Random;
 use crate::scenario::Knobs;
 use bytes::Bytes;
 use keel_core::archive::{
-    ArchiveEvent, ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask, CheckpointFolder,
-    EntryGap, Heartbeat, SnapshotInfo, TaskResult, Timeline,
+    ArchiveEvent, ArchiveFormat, ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask,
+    CheckpointFolder, EntryGap, Heartbeat, SnapshotInfo, TaskResult, Timeline,
 };
 use keel_core::command::{Refusal, Reply};
 use keel_core::disk::File;
 use keel_core::wal::{LogSource, Unreadable};
 use keel_core::{Index, Input, Instant, NodeId, Order, Ticket};
+use keel_storage::compression::compress;
 use keel_wire::files::bbolt::{Contents, export};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -72,7 +74,7 @@ impl SharedArchive {
         if self.store.random.happens(env.knobs().stranger) {
             self.store.let_stranger_write(date);
         }
-        let kept = env.knobs().segment * SEGMENTS_MAX;
+        let (kept, formats) = (env.knobs().segment * SEGMENTS_MAX, running_formats(members));
         let member = &mut members[at];
         let Some(life) = member.running_process.as_mut().filter(|_| member.boot == boot) else {
             return Ok(None);
@@ -85,6 +87,7 @@ impl SharedArchive {
             return Ok(None);
         }
         archiver.planner.set_leaderless(now, life.node.status().leader == NodeId::NONE);
+        archiver.hear_formats(&formats, life.node.view().cluster.members.keys());
         let task = archiver.planner.poll(now, date, writes);
         let mut question: Option<NodeQuestion> = None;
         match task {
@@ -146,7 +149,11 @@ impl SharedArchive {
         if let ArchiveTask::Put { name, .. } = &task
             && let Some((line, heartbeat)) = invariant::heartbeat_of(name, CLUSTER)
         {
-            let objects = self.store.own_since(heartbeat.time);
+            let mut objects = self.store.own_since(heartbeat.time);
+            // It promises that older versions can restore its point in time.
+            if heartbeat.format() == ArchiveFormat::Plain {
+                objects.retain(|name, _| !self.store.compressed.contains_key(name));
+            }
             invariant::check_heartbeat(
                 &objects,
                 CLUSTER,
@@ -201,6 +208,7 @@ impl SharedArchive {
         {
             return Err(format!("the newest recovery point has the ages {ages:?}"));
         }
+        archivers().try_for_each(Archiver::check_format)?;
         // The tools leave the choice between a copy's line and another one to the operator.
         let (all, copied) = (self.store.own(), &self.store.copied);
         let line_of = |name: &str| invariant::place(name, CLUSTER).map(|(line, _)| line);
@@ -237,13 +245,17 @@ impl SharedArchive {
 /// The part of a process that writes the archive.
 pub(super) struct Archiver {
     pub(super) planner: ArchivePlanner,
+    /// The newest format that its version knows.
+    format: ArchiveFormat,
+    /// The same for each member of the cluster, if it has run since this process started.
+    heard: BTreeMap<NodeId, Option<ArchiveFormat>>,
     snapshot: Bytes,
     /// The entry after the last gap that has ended a line, and how many lines it has ended.
     gap: (Index, u32),
 }
 
 impl Archiver {
-    fn new(interval: Duration, member: NodeId, now: Instant) -> Archiver {
+    fn new(interval: Duration, member: NodeId, format: ArchiveFormat, now: Instant) -> Archiver {
         let options = ArchiveOptions {
             run_bytes: 2 << 10,
             piece_bytes: 4 << 10,
@@ -252,8 +264,35 @@ impl Archiver {
         };
         Archiver {
             planner: ArchivePlanner::new(options, now),
+            format,
+            heard: BTreeMap::new(),
             snapshot: Bytes::new(),
             gap: (Index(0), 0),
+        }
+    }
+
+    /// Learns the formats of the members that run, as a server does when they connect.
+    fn hear_formats<'a>(
+        &mut self,
+        running: &BTreeMap<NodeId, ArchiveFormat>,
+        cluster: impl Iterator<Item = &'a NodeId>,
+    ) {
+        let format = |id: &NodeId| running.get(id).copied().or_else(|| *self.heard.get(id)?);
+        self.heard = cluster.map(|id| (*id, format(id))).collect();
+        if self.format == ArchiveFormat::Compressed {
+            self.planner.set_compression(compress, &Vec::from_iter(self.heard.values().copied()));
+        }
+    }
+
+    /// Once a writer has heard from all members, the archive gets the newest format that all of them know.
+    fn check_format(&self) -> Result<(), String> {
+        let common = self.heard.values().copied().min().flatten();
+        let written = self.planner.archived().and(self.planner.heartbeat());
+        match written.map(|(_, heartbeat)| heartbeat.format()).zip(common) {
+            Some((written, common)) if written != common => {
+                Err(format!("the archive's format is {written:?}, and should be {common:?}"))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -353,10 +392,24 @@ pub(super) fn start_archiver(at: usize, members: &mut Members, env: &mut Environ
         return;
     }
     let Some(life) = &mut member.running_process else { return };
-    life.archiver = Some(Archiver::new(interval, member_id(at), now));
+    let mut release = Random::stream(env.knobs().seed, &format!("format {at} {}", member.boot));
+    let format = match member.is_monitored && release.happens(env.knobs().compressing) {
+        true => ArchiveFormat::Compressed,
+        false => ArchiveFormat::Plain,
+    };
+    life.archiver = Some(Archiver::new(interval, member_id(at), format, now));
     life.planner.hold_log(Index(0), env.knobs().segment * SEGMENTS_MAX);
     let boot = member.boot;
     env.schedule_after(interval / 20, WalkEvent::Archive { member: at, boot });
+}
+
+/// The newest format that each running member knows.
+fn running_formats(members: &Members) -> BTreeMap<NodeId, ArchiveFormat> {
+    let format = |at: usize| {
+        let archiver = members[at].running_process.as_ref()?.archiver.as_ref();
+        Some((member_id(at), archiver.map_or(ArchiveFormat::Plain, |it| it.format)))
+    };
+    (0..members.len()).filter_map(format).collect()
 }
 
 /// Whether it is a member's turn to write the archive: the leader's, or that of the first one that

@@ -13,6 +13,7 @@ use keel_core::archive::{
 use keel_core::entry::{EntryKind, RawEntry};
 use keel_core::wal::LoggedEntry;
 use keel_core::{Index, NodeId, Term};
+use keel_storage::compression::{decompress, decompress_run};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The member that writes the other cluster's lines. Ids are equal in earnest; here it tells the lines apart.
@@ -43,7 +44,10 @@ pub(super) enum Response {
 }
 
 pub(super) struct ObjectStore {
+    /// The objects as a reader gets them, after decompression.
     pub(super) objects: BTreeMap<String, Bytes>,
+    /// The stored sizes of the objects that were compressed when they were last written.
+    pub(super) compressed: BTreeMap<String, u64>,
     /// Objects that were deleted or lost, and the date at which they went.
     gone: BTreeMap<String, (u64, Bytes)>,
     /// Objects that were cut short, and their sizes. They are listed, and count as lost.
@@ -61,8 +65,17 @@ impl ObjectStore {
     pub(super) fn new(seed: u64) -> ObjectStore {
         let (objects, gone, random) =
             (BTreeMap::new(), BTreeMap::new(), Random::stream(seed, "archive"));
-        let (cut, copied) = (BTreeMap::new(), BTreeMap::new());
-        ObjectStore { objects, gone, cut, copied, has_lost: false, stranger: None, random }
+        let (compressed, cut, copied) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        ObjectStore {
+            objects,
+            compressed,
+            gone,
+            cut,
+            copied,
+            has_lost: false,
+            stranger: None,
+            random,
+        }
     }
 
     /// Carries out a request. It may fail without an effect, or look as if it had.
@@ -113,11 +126,7 @@ impl ObjectStore {
                 self.cut.insert(name, bytes.len() as u64 / 2);
                 Response::Created(bytes.len() as u64)
             }
-            ArchiveTask::Put { name, bytes } => {
-                let size = bytes.len() as u64;
-                self.objects.insert(name, bytes);
-                Response::Created(size)
-            }
+            ArchiveTask::Put { name, bytes } => self.create(name, bytes),
             ArchiveTask::Delete { mut names } => {
                 // A request that fails may have deleted any of them.
                 names.retain(|_| !fails || self.random.happens(500));
@@ -127,6 +136,22 @@ impl ObjectStore {
             other => unreachable!("{other:?} is not for the store"),
         };
         if fails { Response::Result(TaskResult::Failed) } else { response }
+    }
+
+    fn create(&mut self, name: String, stored: Bytes) -> Response {
+        let size = stored.len() as u64;
+        let plain = decompress(&stored).map_or_else(|| decompress_run(stored), Ok);
+        let plain = plain.expect("a member compresses correctly");
+        match plain.len() as u64 == size {
+            true => self.compressed.remove(&name),
+            false => self.compressed.insert(name.clone(), size),
+        };
+        self.objects.insert(name, plain);
+        Response::Created(size)
+    }
+
+    fn stored_size(&self, name: &str, plain: &Bytes) -> u64 {
+        self.compressed.get(name).copied().unwrap_or(plain.len() as u64)
     }
 
     fn folders(&mut self, folder: &str) -> Response {
@@ -158,7 +183,7 @@ impl ObjectStore {
 
     fn below<'a>(&'a self, folder: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
         inside(&self.objects, folder)
-            .map(|(name, bytes)| (name, bytes.len() as u64))
+            .map(move |(name, bytes)| (name, self.stored_size(&[folder, name].concat(), bytes)))
             .chain(inside(&self.cut, folder).map(|(name, size)| (name, *size)))
             .chain(inside(&self.copied, folder).map(|(name, (_, it))| (name, it.len() as u64)))
     }
@@ -175,7 +200,8 @@ impl ObjectStore {
             return;
         }
         let (name, bytes) = *self.random.pick(&filled);
-        let (name, size) = (name.clone(), self.random.below(bytes.len() as u64));
+        let whole = self.stored_size(name, bytes);
+        let (name, size) = (name.clone(), self.random.below(whole));
         self.has_lost = true;
         self.remove(name.clone(), date);
         self.cut.insert(name, size);

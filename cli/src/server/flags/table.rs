@@ -41,6 +41,7 @@ pub const GROUPS: &[Group] = &[
     Group { name: "Features", flags: FEATURES },
     Group { name: "Unsafe features", flags: UNSAFE },
     Group { name: "Autopilot", flags: AUTOPILOT },
+    Group { name: "Shadow", flags: SHADOW },
     Group { name: "Beyond etcd", flags: OWN },
 ];
 
@@ -468,6 +469,27 @@ const AUTOPILOT: &[Flag] = &[
     ),
 ];
 
+const SHADOW: &[Flag] = &[
+    text(
+        "shadow-of",
+        "",
+        "Client URLs of a cluster's voters. This member joins them as a shadow, which compares its data \
+         with theirs and serves nobody. It takes a learner slot, by default the only one.",
+    ),
+    switch("shadow-dry-run", "false", "Checks whether a shadow can join, and exits."),
+    text("shadow-cacert", "", "File of CAs that sign the certificates at --shadow-of."),
+    text("shadow-cert", "", "Client certificate for --shadow-of."),
+    text("shadow-key", "", "Key of --shadow-cert."),
+    text("shadow-user", "root", "User at --shadow-of, with the role root."),
+    text("shadow-password-file", "", "File with the password of --shadow-user."),
+    duration(
+        "shadow-interval",
+        "30s",
+        "How often a shadow asks the voters for figures and hashes. Ten intervals lie between two \
+         passes over all keys.",
+    ),
+];
+
 const OWN: &[Flag] = &[
     switch(
         "compact-at-quota",
@@ -521,6 +543,7 @@ const OWN: &[Flag] = &[
         "720h",
         "Window for point-in-time restores; older data is deleted.",
     ),
+    switch("archive-compression", "true", "Compresses the archive once all members can read that."),
     text(
         "archive-recipients",
         "",

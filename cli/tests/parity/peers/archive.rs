@@ -3,6 +3,7 @@
 use crate::snapshot::hash;
 use crate::takeover::take_home;
 use crate::{start, with_peers};
+use keel_storage::compression::decompress;
 use keel_testing::calls::{put, retry};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::ours;
@@ -59,7 +60,8 @@ fn etcds_tool_restores_the_pieces_of_a_checkpoint() {
         let mut pieces = files_below(&archive);
         pieces.retain(|file| file.to_string_lossy().contains("/state-"));
         assert_eq!(pieces.len(), 2);
-        let pieces: Vec<_> = pieces.iter().map(files::read).collect();
+        let content = |piece| decompress(&files::read(piece)).expect("the piece is compressed");
+        let pieces: Vec<_> = pieces.iter().map(content).collect();
         files::write(dir.path().join("joined.db"), pieces.concat());
         let utl = Tool::new(&peers.etcdutl).in_dir(dir.path());
         utl.ok("snapshot restore joined.db --skip-hash-check --data-dir theirs/data");

@@ -15,6 +15,7 @@ use keel_core::Index;
 use keel_core::archive::{ArchiveManifest, CheckpointFolder, CheckpointObject, Timeline};
 use keel_core::node::EntryReplay;
 use keel_host::Logger;
+use keel_storage::compression::{decompress, decompress_run};
 use keel_storage::offline::spill;
 use keel_wire::files::Spill;
 use keel_wire::files::restore::restore_database;
@@ -233,8 +234,12 @@ impl<'a> Recovery<'a> {
 }
 
 impl Catalog {
-    /// The content of an object, decrypted.
+    /// The content of an object, decrypted. A log object is also decompressed.
     pub async fn object(&self, name: &str) -> Result<Bytes, ExitError> {
+        decompress_run(self.decrypted(name).await?).map_err(|why| damaged(name, why))
+    }
+
+    pub(super) async fn decrypted(&self, name: &str) -> Result<Bytes, ExitError> {
         self.decrypt(name, self.stored(name).await?).await
     }
 
@@ -263,17 +268,21 @@ impl Catalog {
     ) -> Result<(String, Bytes), ExitError> {
         let name = piece_name(folder, number);
         let stored = self.stored(&name).await?;
-        // A piece may begin with a user's value, which may look encrypted.
+        // A piece may begin with a user's value, which may look encrypted or compressed.
         if manifest.fits(number, &stored) {
             return Ok((name, stored));
         }
-        let piece = self.decrypt(&name, stored).await?;
+        let decrypted = self.decrypt(&name, stored).await?;
+        if manifest.fits(number, &decrypted) {
+            return Ok((name, decrypted));
+        }
+        let piece = decompress(&decrypted).unwrap_or(decrypted);
         check_piece(&name, manifest, number, &piece)?;
         Ok((name, piece))
     }
 
     /// All pieces of a checkpoint, not checked yet; `None` if they have to be copied before they can be
-    /// read as one, as encrypted ones have, which are longer than the manifest says.
+    /// read as one, as encrypted and compressed ones have, whose lengths are not those in the manifest.
     async fn pieces_in_place(&self, folder: &str, manifest: &ArchiveManifest) -> Option<Bytes> {
         let lens = manifest.pieces.iter().map(|(len, _)| *len as usize).enumerate();
         let objects: Vec<_> = lens.map(|(nth, len)| (piece_name(folder, nth), len)).collect();

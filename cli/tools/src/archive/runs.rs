@@ -5,12 +5,14 @@ use super::catalog::Catalog;
 use super::moment::Moment;
 use super::recover::{damaged, forked};
 use crate::exit::ExitError;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use keel_core::Index;
 use keel_core::archive::{RunMerge, RunName, Timeline, decode_run, run_before, run_with};
 use keel_core::wal::LoggedEntry;
+use keel_storage::compression::decompress_run;
 use std::collections::VecDeque;
 
 /// Runs that are fetched at the same time. At 20 ms each that stays below the 5,500 requests a second
@@ -21,8 +23,8 @@ const BYTES_AHEAD: u64 = 64 * 1024 * 1024;
 
 /// A run and its size.
 type SizedRun = (RunName, u64);
-/// The entries of a run.
-type FetchedRun = Result<Vec<LoggedEntry>, ExitError>;
+/// The object of a run. It stays compressed until it is merged, so that [`BYTES_AHEAD`] bounds the memory.
+type FetchedRun = Result<Bytes, ExitError>;
 
 /// The runs of a line from a checkpoint to a moment.
 pub(super) struct TimelineRuns<'a> {
@@ -118,7 +120,7 @@ impl<'a> TimelineRuns<'a> {
         let fetched = self.fetching.next().await;
         let Some(((run, bytes), fetched)) = self.waiting.pop_front().zip(fetched) else { return };
         self.fetching_bytes -= bytes;
-        match fetched {
+        match fetched.and_then(|object| self.catalog.entries(self.line, &run, object)) {
             Ok(entries) => self.merge.add(entries),
             Err(error) => self.unread.push((run.last, error)),
         }
@@ -133,7 +135,8 @@ impl<'a> TimelineRuns<'a> {
                 break;
             }
             self.fetching_bytes += bytes;
-            self.fetching.push_back(async move { catalog.run(line, &run).await }.boxed());
+            let name = catalog.run_path(line, &run);
+            self.fetching.push_back(async move { catalog.decrypted(&name).await }.boxed());
         }
     }
 }
@@ -145,9 +148,21 @@ impl Catalog {
         line: Timeline,
         run: &RunName,
     ) -> Result<Vec<LoggedEntry>, ExitError> {
-        let name = format!("{}{run}", line.log_folder(self.cluster));
-        let entries = decode_run(self.cluster, run, &self.object(&name).await?);
-        entries.map_err(|why| damaged(&name, why))
+        self.entries(line, run, self.decrypted(&self.run_path(line, run)).await?)
+    }
+
+    fn entries(
+        &self,
+        line: Timeline,
+        run: &RunName,
+        object: Bytes,
+    ) -> Result<Vec<LoggedEntry>, ExitError> {
+        let entries = decompress_run(object).and_then(|it| decode_run(self.cluster, run, &it));
+        entries.map_err(|why| damaged(&self.run_path(line, run), why))
+    }
+
+    fn run_path(&self, line: Timeline, run: &RunName) -> String {
+        format!("{}{run}", line.log_folder(self.cluster))
     }
 }
 

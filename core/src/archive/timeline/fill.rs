@@ -1,4 +1,5 @@
-//! Copies entries of the log into a line, apart from the runs that its writer adds at the end.
+//! Copies entries of the log into a line, apart from the runs that its writer adds at the end. They are not
+//! compressed, because only the writer knows whether the line allows that.
 
 use super::survey::EntryGap;
 use crate::archive::ArchiveTask;

@@ -2,6 +2,7 @@
 //! last one has grown, and what is too old goes. Its verifier sees to it that all this stays in the store.
 
 use super::search::TimelineEnd;
+use crate::archive::format::{FormatSupport, TimelineFormat};
 use crate::archive::heartbeat::StoredCheckpoint;
 use crate::archive::log_object::encode_run;
 use crate::archive::names::{
@@ -13,7 +14,7 @@ use crate::archive::planner::{
 use crate::archive::requests::{Answer, Requests};
 use crate::archive::sweep::ArchiveSweep;
 use crate::archive::verifier::{Confirmation, Finding, TimelineVerifier};
-use crate::archive::{ArchiveManifest, ArchiveTask, SnapshotInfo, TaskResult};
+use crate::archive::{ArchiveFormat, ArchiveManifest, ArchiveTask, SnapshotInfo, TaskResult};
 use crate::storage::wal::{CommittedEntries, LogCursor, LogSource, Unreadable};
 use crate::types::{Index, Instant, Term};
 use alloc::format;
@@ -36,6 +37,8 @@ const BUSY_RUN_FRACTION: usize = 4;
 struct PendingRun {
     name: RunName,
     bytes: Bytes,
+    /// Its size before compression.
+    plain_bytes: usize,
     /// Whether nothing else was committed when the log was read.
     end: bool,
 }
@@ -75,9 +78,12 @@ pub(in crate::archive) struct TimelineWriter {
     options: ArchiveOptions,
     /// The line, as far as it is stored.
     pub(in crate::archive) end: TimelineEnd,
+    pub(in crate::archive) format: TimelineFormat,
     /// The index and the time of the newest checkpoint, whole or not.
     checkpoint_index: Index,
     checkpoint_time: u64,
+    /// Its size before compression; zero if another writer has taken it.
+    checkpoint_bytes: u64,
     /// The time of the checkpoint before it; zero if there was none.
     previous_time: u64,
     cursor: LogCursor,
@@ -90,6 +96,7 @@ pub(in crate::archive) struct TimelineWriter {
     upload: Option<CheckpointUpload>,
     /// Whether a checkpoint is due however short the log is.
     needs_checkpoint: bool,
+    /// Bytes of runs since the newest checkpoint. This writer's count before compression, as a restore replays them.
     log_bytes: u64,
     /// Bytes of runs since the log was read to its end.
     recent_bytes: usize,
@@ -114,14 +121,19 @@ impl TimelineWriter {
     /// it takes a new one.
     pub(in crate::archive) fn resume(
         options: ArchiveOptions,
+        support: FormatSupport,
         end: TimelineEnd,
         now: Instant,
     ) -> TimelineWriter {
-        let relied = end.heartbeat.map(|heartbeat| heartbeat.checkpoint);
+        let format = TimelineFormat::new(support, end.heartbeat);
+        let inherited = end.heartbeat.map(|heartbeat| format.inherit(heartbeat));
+        let relied = inherited.map(|heartbeat| heartbeat.checkpoint);
         TimelineWriter {
             end,
+            format,
             checkpoint_index: relied.map_or(Index(0), |it| it.folder.index),
             checkpoint_time: relied.map_or(0, |it| it.folder.time),
+            checkpoint_bytes: 0,
             previous_time: 0,
             cursor: LogCursor::new(end.last.next()).with_time(end.time),
             run: None,
@@ -133,7 +145,7 @@ impl TimelineWriter {
             log_bytes: 0,
             recent_bytes: 0,
             is_busy: false,
-            verifier: TimelineVerifier::new(options.clone(), end.heartbeat, None),
+            verifier: TimelineVerifier::new(options.clone(), inherited, None),
             sweep_before: None,
             sweep: None,
             job: WriterJob::Run,
@@ -150,6 +162,7 @@ impl TimelineWriter {
     /// confirmation. The log is known to lack the entry before `log_start`.
     pub(in crate::archive) fn begin(
         options: ArchiveOptions,
+        support: FormatSupport,
         line: Timeline,
         (snapshot, date): (SnapshotInfo, u64),
         confirmed: Confirmation,
@@ -161,7 +174,7 @@ impl TimelineWriter {
         let mut writer = TimelineWriter {
             cursor: LogCursor::new(first).with_time(date),
             verifier: TimelineVerifier::new(options.clone(), None, Some(confirmed)),
-            ..TimelineWriter::resume(options, end, confirmed.at)
+            ..TimelineWriter::resume(options, support, end, confirmed.at)
         };
         writer.begin_upload(snapshot, date);
         writer
@@ -220,7 +233,7 @@ impl TimelineWriter {
             self.job = job;
             match job {
                 Run => self.run_task(now),
-                Check => self.verifier.task(now, date, &self.end),
+                Check => self.verifier.task(now, date, &self.end, self.format.of_heartbeat()),
                 Checkpoint => self.checkpoint_task(now, date),
                 Sweep => self.sweep_requests.send(self.sweep.as_ref()?.task()?, now),
             }
@@ -242,7 +255,8 @@ impl TimelineWriter {
     fn checkpoint_task(&mut self, now: Instant, date: u64) -> Option<ArchiveTask> {
         let task = match &self.upload {
             Some(upload) => {
-                upload.task(&self.end.line.folder(self.options.cluster), self.options.piece_bytes)
+                let line = self.end.line.folder(self.options.cluster);
+                upload.task(&line, self.options.piece_bytes, self.format.of_manifest())
             }
             // A snapshot holds memory, so none is taken for a store that fails.
             None if self.run_requests.is_paused(now) => return None,
@@ -266,10 +280,11 @@ impl TimelineWriter {
         // Only a checkpoint starts a sweep, so an idle cluster takes them, too, but at most one per check.
         let is_paced = self.log_bytes > 0 || u128::from(age) > self.options.period().as_millis();
         let old = age > quarter && is_paced;
-        let enough = relied.size.bytes.max(self.options.checkpoint_log_bytes);
+        let enough =
+            relied.size.bytes.max(self.checkpoint_bytes).max(self.options.checkpoint_log_bytes);
         let factor = if self.is_busy { BUSY_LOG_FACTOR } else { 1 };
         let long = self.log_bytes >= enough.saturating_mul(factor);
-        self.needs_checkpoint || long || old
+        self.needs_checkpoint || self.format.needs_checkpoint() || long || old
     }
 
     /// Takes the answer to the task.
@@ -310,8 +325,8 @@ impl TimelineWriter {
         let follows = self.end.last == Index(0) || run.name.first == self.end.last.next();
         assert!(follows, "a line has no gap: {} follows {:?}", run.name, self.end.last);
         self.verifier.ledger.wrote(&run.name, run.bytes.len() as u64, created);
-        self.log_bytes = self.log_bytes.saturating_add(run.bytes.len() as u64);
-        self.count_growth(run.bytes.len(), run.end);
+        self.log_bytes = self.log_bytes.saturating_add(run.plain_bytes as u64);
+        self.count_growth(run.plain_bytes, run.end);
         self.end.extend(run.name.last, run.name.latest, run.name.mark);
         if run.end && self.is_restorable() {
             self.complete_at = self.read_at;
@@ -338,6 +353,7 @@ impl TimelineWriter {
             Some(Finding::Restorable(heartbeat, at, log_bytes)) => {
                 assert!(heartbeat.last <= self.end.last, "a heartbeat claims only what is stored");
                 self.end.heartbeat = Some(heartbeat);
+                self.format.on_heartbeat(&heartbeat);
                 report.restorable = Some(Restorable::confirmed(line, heartbeat, at));
                 // The runs of earlier writers count, too.
                 if let Some(bytes) = log_bytes.filter(|_| self.upload.is_none()) {
@@ -366,6 +382,8 @@ impl TimelineWriter {
         assert!(self.upload.is_none(), "one checkpoint is written at a time");
         self.previous_time = self.checkpoint_time;
         (self.checkpoint_index, self.checkpoint_time) = (snapshot.index, date);
+        self.checkpoint_bytes = snapshot.bytes;
+        self.format.on_snapshot();
         self.upload = Some(CheckpointUpload::new(&self.options, snapshot, date));
         (self.needs_checkpoint, self.log_bytes) = (false, 0);
     }
@@ -388,9 +406,11 @@ impl TimelineWriter {
             }
             TaskResult::Piece(piece) => {
                 upload.manifest.add(&piece);
-                upload.piece = Some(piece);
+                upload.piece = Some(self.format.pack_piece(piece));
             }
-            TaskResult::Done if !upload.is_stored() => upload.count_stored(created),
+            TaskResult::Done if !upload.is_stored() => {
+                upload.count_stored(created, self.format.of_manifest());
+            }
             TaskResult::Done => {
                 assert!(upload.is_read() && upload.piece.is_none(), "all pieces are stored");
                 let SnapshotInfo { index, bytes, .. } = upload.manifest.snapshot;
@@ -398,6 +418,7 @@ impl TimelineWriter {
                 self.verifier
                     .rely_on(StoredCheckpoint { folder: upload.folder, size: upload.size });
                 self.upload = None;
+                self.format.on_checkpoint();
                 // If the clock has jumped ahead since, nothing is too old yet.
                 let known = date.min(self.previous_time);
                 self.sweep_before = Some(known.saturating_sub(self.options.retention_millis()));
@@ -461,8 +482,10 @@ impl TimelineWriter {
                 Ok(if lost { WriterOutcome::Gone(applied.0.next()) } else { WriterOutcome::Going })
             }
             CommittedEntries::Read { entries, end } => {
-                let (name, bytes) = encode_run(self.options.cluster, &entries);
-                self.run = Some(PendingRun { name, bytes, end });
+                let (name, plain) = encode_run(self.options.cluster, &entries);
+                drop(entries);
+                let (plain_bytes, bytes) = (plain.len(), self.format.pack_run(plain));
+                self.run = Some(PendingRun { name, bytes, plain_bytes, end });
                 self.stalled = None;
                 Ok(WriterOutcome::Going)
             }
@@ -497,13 +520,13 @@ impl CheckpointUpload {
     }
 
     /// Counts the piece or the manifest that was sent, with the size that it was `created` with.
-    fn count_stored(&mut self, created: Option<u64>) {
-        let sent = self.piece.take().unwrap_or_else(|| self.manifest.encode());
+    fn count_stored(&mut self, created: Option<u64>, format: ArchiveFormat) {
+        let sent = self.piece.take().unwrap_or_else(|| self.manifest.encode(format));
         self.size.objects += 1;
         self.size.bytes = self.size.bytes.saturating_add(created.unwrap_or(sent.len() as u64));
     }
 
-    fn task(&self, line: &str, piece_bytes: usize) -> ArchiveTask {
+    fn task(&self, line: &str, piece_bytes: usize, format: ArchiveFormat) -> ArchiveTask {
         let name = |object: CheckpointObject| format!("{line}{}/{object}", self.folder);
         if let Some(piece) = &self.piece {
             let number = u32::try_from(self.manifest.pieces.len() - 1).unwrap_or(u32::MAX);
@@ -519,6 +542,9 @@ impl CheckpointUpload {
             let name = format!("{line}{}/{}", self.folder, self.size);
             return ArchiveTask::Put { name, bytes: Bytes::new() };
         }
-        ArchiveTask::Put { name: name(CheckpointObject::Manifest), bytes: self.manifest.encode() }
+        ArchiveTask::Put {
+            name: name(CheckpointObject::Manifest),
+            bytes: self.manifest.encode(format),
+        }
     }
 }

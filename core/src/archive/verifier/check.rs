@@ -9,10 +9,11 @@ use crate::archive::names::{CheckpointSize, RunName, Timeline};
 use crate::archive::requests::{list, list_after};
 use crate::archive::timeline::fork::TimelineFork;
 use crate::archive::timeline::survey::{EntryGap, entry_gaps};
-use crate::archive::{ArchiveTask, TaskResult};
+use crate::archive::{ArchiveFormat, ArchiveTask, COMPRESSED_RUN_HEADER, TaskResult};
 use crate::storage::wal::{LogSource, Unreadable};
 use crate::types::{Index, Term};
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -58,6 +59,8 @@ pub(super) struct CheckBasis {
     pub(super) is_full: bool,
     /// That heartbeat, if it is of an earlier writer and of the same checkpoint.
     pub(super) inherited: Option<Heartbeat>,
+    /// The newest format that the checkpoint and the runs after it may have.
+    pub(super) format: ArchiveFormat,
 }
 
 #[derive(Debug)]
@@ -112,8 +115,15 @@ impl TimelineCheck {
             CheckStep::Confirm(_) => ArchiveTask::Confirm,
             CheckStep::Compare(_) => ArchiveTask::ReadLog,
             CheckStep::Heartbeats => list(line.heartbeat_folder(*cluster)),
-            CheckStep::Put(_) => ArchiveTask::Put { name: self.name(claim), bytes: Bytes::new() },
+            CheckStep::Put(_) => {
+                ArchiveTask::Put { name: self.name(&self.heartbeat()), bytes: Bytes::new() }
+            }
         }
+    }
+
+    /// The claim as it is stored.
+    pub(super) fn heartbeat(&self) -> Heartbeat {
+        self.claim.stored_in(self.basis.format)
     }
 
     fn name(&self, heartbeat: &Heartbeat) -> String {
@@ -134,6 +144,9 @@ impl TimelineCheck {
         match (core::mem::replace(&mut self.step, CheckStep::Checkpoint), result) {
             (CheckStep::Checkpoint, TaskResult::Objects(objects)) => {
                 let (found, expected) = (CheckpointSize::of(&objects), &mut self.claim.checkpoint);
+                if expected.size == CheckpointSize::UNKNOWN {
+                    expected.size = CheckpointSize::named(&objects).unwrap_or(expected.size);
+                }
                 if !found.reaches(expected.size) && !mutant!(CheckTrustsCheckpoint) {
                     return CheckOutcome::Lost(Loss::Checkpoint);
                 }
@@ -218,10 +231,28 @@ impl TimelineCheck {
                 CheckOutcome::Forked(EntryGap { first, last })
             }
             ComparisonOutcome::Done => {
-                comparison.sizes().for_each(|(run, bytes)| ledger.vouch(&run, bytes));
+                let sizes = comparison.sizes().collect();
+                self.vouch_for_compared(&sizes, ledger);
                 self.judge(ledger)
             }
         })
+    }
+
+    /// Takes the sizes that compared runs have without compression. A smaller run that may be compressed is
+    /// neither known to be whole nor known to be cut, so it is left out, and a checkpoint has to cover it.
+    fn vouch_for_compared(&self, sizes: &BTreeMap<RunName, u64>, ledger: &mut RunLedger) {
+        for (run, listed) in &self.runs {
+            let is_plain =
+                self.basis.format == ArchiveFormat::Plain && run.last > self.checkpoint();
+            // A crash on a file share can leave this, and no compression explains it.
+            let is_empty =
+                *listed <= COMPRESSED_RUN_HEADER.len() as u64 && run.last > self.checkpoint();
+            if let Some(size) =
+                sizes.get(run).filter(|size| is_plain || is_empty || listed >= *size)
+            {
+                ledger.vouch(run, *size);
+            }
+        }
     }
 
     /// Decides whether the runs lead from the checkpoint to the end.

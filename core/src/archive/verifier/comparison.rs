@@ -58,7 +58,7 @@ impl RunComparison {
         Some(EntryGap { first: self.runs.first()?.name.first, last: self.furthest()?.last })
     }
 
-    /// The runs that the log holds whole, and their sizes without encryption.
+    /// The runs that the log holds whole, and their sizes without compression and encryption.
     pub(super) fn sizes(&self) -> impl Iterator<Item = (RunName, u64)> {
         let whole = self.runs.iter().filter(|it| it.entries > it.name.last.0 - it.name.first.0);
         whole.map(|run| (run.name, HEADER_BYTES as u64 + run.bytes))

@@ -13,6 +13,7 @@ use keel_core::{Index, Instant, NodeId, Order, Reply};
 use keel_host::{Failure, Time};
 use keel_server::archive::{ArchiveParts, ArchiveWriter};
 use keel_storage::ArchiveStore;
+use keel_storage::compression::compress;
 use keel_wire::files::bbolt::{Contents, Export, check_names, export};
 use std::collections::BTreeSet;
 use std::thread;
@@ -137,6 +138,9 @@ impl ArchiveThread {
     /// Carries out the next task. Returns `false` if none is due.
     async fn step(&mut self) -> bool {
         self.tell_leader();
+        if self.store.allows_compression() {
+            self.planner.set_compression(compress, &self.parts.peer_formats());
+        }
         let date = u64::try_from(self.clock.unix().as_millis()).unwrap_or(u64::MAX);
         let writes = self.parts.turn.writes() && !self.rescues;
         let task = self.planner.poll(self.clock.now(), date, writes);

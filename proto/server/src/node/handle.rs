@@ -6,6 +6,7 @@ use super::published_health::{HealthCondition, PublishedHealth};
 use super::renewals::{BatchedRenewal, RenewalQueue};
 use crate::admission::Account;
 use bytes::Bytes;
+use keel_core::archive::ArchiveFormat;
 use keel_core::auth::{Token, Tokens};
 use keel_core::raft::Change;
 use keel_core::{
@@ -69,6 +70,8 @@ pub struct PublishedState {
     pub(crate) health: PublishedHealth,
     /// Which peers take extensions. The peer port writes it, since `PeerInput` cannot grow.
     extension_takers: Mutex<BTreeMap<NodeId, bool>>,
+    /// The newest format of the archive that each peer reads. The peer port writes it, too.
+    archive_formats: Mutex<BTreeMap<NodeId, ArchiveFormat>>,
     tokens: Mutex<Tokens>,
     ids: AtomicU64,
 }
@@ -91,6 +94,7 @@ impl PublishedState {
             database_version: Mutex::default(),
             health: PublishedHealth::default(),
             extension_takers: Mutex::default(),
+            archive_formats: Mutex::default(),
             tokens,
             ids: AtomicU64::new(first_id),
         })
@@ -246,6 +250,10 @@ impl Handle {
 
     pub(crate) fn set_takes_extensions(&self, peer: NodeId, takes: bool) {
         self.shared.extension_takers().insert(peer, takes);
+    }
+
+    pub(crate) fn archive_formats(&self) -> MutexGuard<'_, BTreeMap<NodeId, ArchiveFormat>> {
+        self.shared.archive_formats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The newest applied revision, and the status of the node.

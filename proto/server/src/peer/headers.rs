@@ -2,6 +2,7 @@
 
 use http::{HeaderMap, HeaderValue, StatusCode};
 use keel_core::NodeId;
+use keel_core::archive::ArchiveFormat;
 use keel_core::members::minor;
 use keel_core::state::TRANSFER_VERSION;
 use keel_wire::messages::VERSION;
@@ -18,7 +19,8 @@ const PEER_URLS: &str = "x-peerurls";
 const CHECKS_TERM: &str = "x-keel-checks-term";
 /// Another one, in responses: the version of the format in which the member takes a state as it lies in files.
 const TAKES_STATE: &str = "x-keel-takes-state";
-/// Another one: the sender takes [extensions](keel_core::raft::Message::is_extension) on its streams.
+/// Another one: the sender takes [extensions](keel_core::raft::Message::is_extension) on its streams. The value
+/// is a level: from 2 on, the sender also reads compressed archives.
 const TAKES_EXTENSIONS: &str = "x-keel-extensions";
 /// Another one: the request is for the leader, which the sender cannot reach.
 const RELAY: &str = "x-keel-relay";
@@ -55,7 +57,7 @@ impl PeerIdentity {
         set(TO, to.to_string());
         set(PEER_URLS, self.peer_urls.join(","));
         set(CHECKS_TERM, String::from("1"));
-        set(TAKES_EXTENSIONS, String::from("1"));
+        set(TAKES_EXTENSIONS, String::from("2"));
         headers
     }
 
@@ -132,6 +134,14 @@ pub(crate) fn takes_extensions(headers: &HeaderMap) -> bool {
     headers.contains_key(TAKES_EXTENSIONS)
 }
 
+/// The newest format of the archive that the sender reads.
+pub(crate) fn archive_format(headers: &HeaderMap) -> ArchiveFormat {
+    match text(headers, TAKES_EXTENSIONS).and_then(|level| level.parse::<u32>().ok()) {
+        Some(2..) => ArchiveFormat::Compressed,
+        _ => ArchiveFormat::Plain,
+    }
+}
+
 pub(crate) fn ask_to_relay(headers: &mut HeaderMap) {
     headers.insert(RELAY, HeaderValue::from_static("1"));
 }
@@ -182,6 +192,15 @@ mod tests {
         assert_eq!(peer_urls(&headers), ["http://localhost:2380"]);
         assert!(peer_urls(&me().response_headers()).is_empty());
         assert!(checks_term(&headers) && !checks_term(&HeaderMap::new()));
+    }
+
+    #[test]
+    fn older_members_read_no_compressed_archive() {
+        let mut headers = me().request_headers(NodeId(0xb));
+        assert_eq!(archive_format(&headers), ArchiveFormat::Compressed);
+        headers.insert(TAKES_EXTENSIONS, HeaderValue::from_static("1"));
+        assert_eq!(archive_format(&headers), ArchiveFormat::Plain);
+        assert_eq!(archive_format(&HeaderMap::new()), ArchiveFormat::Plain);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::moment::{Moment, shown};
 use super::recover::Recovery;
 use clap::Args;
 use keel_core::Index;
-use keel_core::archive::{ArchiveLabel, CheckpointFolder, Timeline};
+use keel_core::archive::{ArchiveFormat, ArchiveLabel, CheckpointFolder, Timeline};
 use keel_tools::exit::ExitError;
 use keel_tools::formats::{human, table};
 use keel_tools::listing::Page;
@@ -15,6 +15,8 @@ use serde_json::{Value, json};
 /// Only a replay tells the last revision of a line. Unasked, it reads at most so many bytes and runs.
 const REPLAY_BYTES_MAX: u64 = 32 * 1024 * 1024;
 const REPLAY_RUNS_MAX: usize = 2000;
+/// Compressed objects of this size take about as long.
+const REPLAY_COMPRESSED_BYTES_MAX: u64 = REPLAY_BYTES_MAX / 8;
 
 const HEADS: [&str; 9] = [
     "CLUSTER",
@@ -41,6 +43,8 @@ pub(in super::super) struct ArchiveStatus {
 /// What is known about a line.
 struct TimelineStatus {
     line: Timeline,
+    /// The format of its newest heartbeat.
+    format: Option<ArchiveFormat>,
     /// The oldest and the newest whole checkpoint.
     whole: Option<(CheckpointFolder, CheckpointFolder)>,
     /// The time of the newest entry, and its revision if that is known.
@@ -94,6 +98,7 @@ impl TimelineStatus {
     async fn list(catalog: &Catalog, line: Timeline) -> Result<TimelineStatus, ExitError> {
         let mut status = TimelineStatus {
             line,
+            format: catalog.heartbeat(line).await?.map(|heartbeat| heartbeat.format()),
             whole: None,
             to: 0,
             to_revision: None,
@@ -138,7 +143,11 @@ impl TimelineStatus {
             recovery.line = Some(self.line);
             recovery.recover(Moment::Newest).await.map(|end| end.replay.revision())
         };
-        let is_small = self.replay_runs <= REPLAY_RUNS_MAX && self.replay_bytes <= REPLAY_BYTES_MAX;
+        let bytes_max = match self.format {
+            Some(ArchiveFormat::Compressed) => REPLAY_COMPRESSED_BYTES_MAX,
+            Some(ArchiveFormat::Plain) | None => REPLAY_BYTES_MAX,
+        };
+        let is_small = self.replay_runs <= REPLAY_RUNS_MAX && self.replay_bytes <= bytes_max;
         self.to_revision = match self.replay_runs {
             0 => Some(newest.revision),
             _ if exact => Some(replay.await?),
@@ -191,6 +200,7 @@ impl TimelineStatus {
     fn json(&self) -> Value {
         json!({
             "line": self.line.to_string(),
+            "format": self.format.map(|format| format as u32),
             "from": self.whole.map(|(first, _)| shown(first.time)),
             "fromRevision": self.whole.map(|(first, _)| first.revision),
             "to": self.whole.map(|_| shown(self.to)),
