@@ -283,6 +283,9 @@ impl Decision<'_> {
         let holder = |url| {
             cluster.members.iter().find(|(_, it)| it.peer_urls.contains(url)).map(|(id, _)| *id)
         };
+        let has_left = |id: &NodeId| {
+            locate(survey, *id).is_none_or(|(url, _)| !declaration.peers.contains(url))
+        };
         let mut applicants = survey
             .reports
             .iter()
@@ -297,12 +300,14 @@ impl Decision<'_> {
                     dropped.find(|url| holder(url).is_none_or(|id| id == it.id))
                 }
                 MemberStage::Empty { .. } if declared.len() == declaration.peers.len() => {
-                    // Each member that it names at a new URL has left a vacancy, and still needs that place.
-                    let additions = declared.difference(&declaration.peers);
-                    let renamed = additions.filter_map(holder).count();
+                    let additions = || declared.difference(&declaration.peers);
+                    // Each member that has left for a new URL still needs the place that it has vacated.
+                    let renamed = additions().filter_map(holder).filter(has_left).count();
                     let spare = dropped.clone().filter(|url| holder(url).is_none()).nth(renamed);
-                    let is_dead = |id| self.is_dead(now, id);
-                    spare.or_else(|| dropped.find(|url| holder(url).is_some_and(is_dead)))
+                    // Any silent member may be on its way to a new URL of which nothing is known.
+                    let is_known = |url| holder(url).is_some() || survey.reports.contains_key(url);
+                    let is_replaced = |id| self.is_dead(now, id) && additions().all(is_known);
+                    spare.or_else(|| dropped.find(|url| holder(url).is_some_and(is_replaced)))
                 }
                 _ => None,
             };

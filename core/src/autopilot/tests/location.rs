@@ -143,6 +143,9 @@ fn a_replacement_does_not_cost_a_renamed_member_its_place() {
         // The new host gets the dead member's place, not the URL that `member update` has vacated.
         ("gone+moved gone empty", [4, 5], 59, None),
         ("gone+moved gone empty", [4, 5], 60, Some(Step::Declare(desire([4, 6])))),
+        ("voter+moved silent empty", [4, 5], 0, Some(Step::Declare(desire([4, 6])))),
+        // Before `member update`, either silent member may be the renamed one.
+        ("gone gone empty", [4, 5], 9999, None),
         // Nobody leaves until it is known whose the vacant URL is.
         ("gone+moved gone empty", [4, 6], 9999, add()),
         ("gone silent empty", [14, 6], 9999, add()),
