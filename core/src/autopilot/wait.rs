@@ -154,8 +154,8 @@ impl fmt::Display for Wait {
             Wait::Misplaced => f.write_str(
                 "its cluster to list this member at its new peer URL: if it has moved, put that URL into \
                  --autopilot-peers, stop its original and start the other members; if they already serve, run \
-                 `etcdctl member update` there; only if they are lost, run `etcdctl autopilot recover`; if it is a \
-                 copy, empty its data directory",
+                 `etcdctl member update` there; only if they are lost, run `etcdctl autopilot recover --lost`; if it \
+                 is a copy, empty its data directory",
             ),
             Wait::Update(id, url) => write!(
                 f,
@@ -164,8 +164,8 @@ impl fmt::Display for Wait {
             ),
             Wait::Confirmation(urls) => write!(
                 f,
-                "confirmation that members have moved to {}: if so, run `etcdctl autopilot recover`; if they \
-                 are copies, stop them and start the originals",
+                "confirmation that members have moved to {}: if so, run `etcdctl autopilot recover --moved`; if \
+                 they are copies, stop them and start the originals",
                 urls.join(", ")
             ),
             Wait::Restart(url) => write!(

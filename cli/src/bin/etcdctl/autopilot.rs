@@ -37,7 +37,7 @@ pub(crate) enum AutopilotCommand {
     )]
     Status,
     /// Rebuilds the cluster from its best survivor if the majority is lost, or confirms that it has moved
-    Recover(recover::PeerRequest),
+    Recover(recover::RecoverArgs),
     /// Lists, restores and deletes quarantined data
     Quarantine {
         #[command(subcommand)]

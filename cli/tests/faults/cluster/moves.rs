@@ -36,13 +36,15 @@ fn members_keep_their_ids_at_new_urls_all_at_once_and_one_at_a_time() {
         }
         places.start(0);
         places.waits_for(0, "start the other members").await;
+        places.wait_for_output(0, "autopilot recover --yes", "or with --lost").await;
+        places.wait_for_output(0, "autopilot recover --moved --yes", "no move is ready").await;
         (1..3).for_each(|nth| places.start(nth));
         let names_all =
             |text: &str| places.launches[..3].iter().all(|it| text.contains(&it.peer_url()));
         places.shows(0, "all wait for a confirmation", |page| names_all(&page.activity)).await;
         places.wait_for_output(0, "autopilot recover", "members at new peer URLs").await;
         assert!(!places.answers(0, "/readyz"));
-        places.wait_for_output(0, "autopilot recover --yes", "tolerates").await;
+        places.wait_for_output(0, "autopilot recover --moved --yes", "tolerates").await;
         assert_eq!(ids(&places).await, before);
 
         (0..3).for_each(|nth| readdress(&mut places, nth));
@@ -113,8 +115,8 @@ fn a_survivor_at_a_new_url_is_recovered() {
         places.lose(1);
         (0..2).for_each(|nth| readdress(&mut places, nth));
         (0..2).for_each(|nth| places.start(nth));
-        places.waits_for(0, "if they are lost, run `etcdctl autopilot recover`").await;
-        places.wait_for_output(0, "autopilot recover --yes", "tolerates").await;
+        places.waits_for(0, "if they are lost, run `etcdctl autopilot recover --lost`").await;
+        places.wait_for_output(0, "autopilot recover --lost --yes", "tolerates").await;
         places.at_rest().await;
         writer.check(&places).await;
     });

@@ -102,7 +102,7 @@ fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
         Survivor(url(3)) =>
             "| start 1 2 3; wipe 1 2; --peers 1 2, start 1 2; stop 3 | restart this member | start 1",
         Misplaced =>
-            "| start 1 2 3; copy 1 4, wipe 1 2 3, --peers 4 5 6, start 4 5 6 | autopilot recover | recover 4",
+            "| start 1 2 3; copy 1 4, wipe 1 2 3, --peers 4 5 6, start 4 5 6 | recover --lost | recover 4",
         Restart(url(3)) =>
             "| start 1 2 3; update 1 3 4 | restart it with that URL
              | copy 3 4, wipe 3, --peers 1 2 4, start 4; start 1 2",
@@ -110,7 +110,7 @@ fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
             "| start 1 2 3; copy 3 4, wipe 3, --peers 1 2 4, start 4 | member update | update 1 4 4; start 1 2",
         Confirmation(by_id([4, 5, 6])) =>
             "| start 1 2 3; copy 1 4, copy 2 5, copy 3 6, stop 1 2 3, --peers 4 5 6, start 4 5 6
-             | autopilot recover | recover 4",
+             | recover --moved | recover 4",
     });
 }
 

@@ -45,24 +45,72 @@ pub(crate) struct PeerRequest {
     peer_key: Option<String>,
 }
 
+/// Arguments of `autopilot recover`.
+#[derive(Debug, Args)]
+pub(crate) struct RecoverArgs {
+    /// Only confirm that members have moved to new peer URLs; never make a new cluster
+    #[arg(long, conflicts_with = "lost")]
+    moved: bool,
+    /// Only make a new cluster, even of a survivor at a new peer URL
+    #[arg(long)]
+    lost: bool,
+    #[command(flatten)]
+    request: PeerRequest,
+}
+
+/// What gives a cluster a leader again.
+#[derive(Debug, PartialEq, Eq)]
+enum QuorumRemedy {
+    ConfirmMove,
+    Rebuild,
+}
+
+impl RecoverArgs {
+    /// Which members answer is a matter of timing, so a flag chooses. A survivor at its listed URL needs none, since
+    /// existing scripts recover it without one.
+    fn remedy(&self, details: &DetailedPage) -> Result<QuorumRemedy, &'static str> {
+        let DetailedPage { page, moved, .. } = details;
+        let urls_of =
+            |state| page.members.iter().filter(move |it| it.state == state).map(|it| &it.url);
+        if !moved.is_empty() {
+            // A member that has stayed may be a survivor among stale copies.
+            let is_meant = self.moved || !self.lost && urls_of("running").next().is_none();
+            return is_meant.then_some(QuorumRemedy::ConfirmMove).ok_or(
+                "members wait at new peer URLs: if they have moved, run this with --moved; if they are \
+                 copies, stop them first",
+            );
+        }
+        if self.moved {
+            return Err("no move is ready to be confirmed: see `etcdctl autopilot status`");
+        }
+        if !self.lost && urls_of("misplaced").any(|url| page.best_survivor.as_ref() == Some(url)) {
+            return Err(
+                "the best survivor is at a new peer URL: start the other members and run this with \
+                 --moved, or with --lost if their data is lost",
+            );
+        }
+        Ok(QuorumRemedy::Rebuild)
+    }
+}
+
 pub(super) async fn run(
     client: &CtlClient,
     global: &Global,
     format: OutputFormat,
-    args: PeerRequest,
+    args: RecoverArgs,
 ) -> Result<(), ExitError> {
-    let peers = args.peer_client(client, global.tls())?;
+    let peers = args.request.peer_client(client, global.tls())?;
     let details = detailed_page(client).await?;
-    if !details.moved.is_empty() {
+    if args.remedy(&details).map_err(ExitError::new)? == QuorumRemedy::ConfirmMove {
         show_plan(&move_plan(&details, format), format)?;
-        args.confirm("recover")?;
+        args.request.confirm("recover")?;
         let page = confirm_moves(client, &peers, &details).await?;
         return print(report::status(&page, format).as_bytes());
     }
     let (best, copy) = source(&details)?;
     show_plan(&plan(&details, best, copy, format), format)?;
-    args.confirm("recover")?;
-    if !args.yes {
+    args.request.confirm("recover")?;
+    if !args.request.yes {
         let now = detailed_page(client).await?;
         let (best_now, copy_now) = source(&now)?;
         if (&best_now.url, copy_now) != (&best.url, copy) {
@@ -288,4 +336,40 @@ async fn poll_for_leader(client: &CtlClient, old: &StatusPage) -> Result<StatusP
     Err(ExitError::new(
         "no member is recovering the cluster: see the survivor's log and `etcdctl autopilot status`",
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::QuorumRemedy::{ConfirmMove, Rebuild};
+    use super::*;
+
+    #[test]
+    fn a_flag_chooses_where_a_move_looks_like_a_loss() {
+        // The remedies without a flag, with --moved and with --lost. The first member has the newest log.
+        for (states, is_majority, expected) in [
+            ("running silent silent", false, [Some(Rebuild), None, Some(Rebuild)]),
+            ("running misplaced silent", false, [Some(Rebuild), None, Some(Rebuild)]),
+            ("misplaced silent silent", false, [None, None, Some(Rebuild)]),
+            ("running misplaced silent", true, [None, Some(ConfirmMove), None]),
+            ("misplaced misplaced silent", true, [Some(ConfirmMove), Some(ConfirmMove), None]),
+        ] {
+            let member = |state: &str| MemberStatus {
+                url: state.into(),
+                state: state.into(),
+                ..MemberStatus::default()
+            };
+            let mut details = DetailedPage::default();
+            details.page.members = states.split(' ').map(member).collect();
+            match is_majority {
+                true => details.moved.push("misplaced".into()),
+                false => details.page.best_survivor = Some(details.page.members[0].url.clone()),
+            }
+            let remedies = [(false, false), (true, false), (false, true)].map(|(moved, lost)| {
+                let request =
+                    PeerRequest { yes: true, peer_cacert: None, peer_cert: None, peer_key: None };
+                RecoverArgs { moved, lost, request }.remedy(&details).ok()
+            });
+            assert_eq!(remedies, expected, "{states}");
+        }
+    }
 }
