@@ -4,6 +4,7 @@ use super::config::HubConfig;
 use super::index::WatchIndex;
 use super::large::LargeScan;
 use super::permit::DENIED;
+use super::polling::ProgressWindows;
 use super::readable::{ReadableStates, Readers};
 use super::slab::Slab;
 use super::split::{ANSWER_COST, EventBatch, SplitOptions};
@@ -68,6 +69,7 @@ pub struct Hub {
     pub(super) last_stream: u32,
     /// The progress timers of streams that need one.
     pub(super) timers: BTreeSet<(Instant, u32)>,
+    pub(super) windows: ProgressWindows,
     /// See [`Hub::with_step_limit`].
     pub(super) step_limit: Option<usize>,
     /// The search for the watches that a large revision concerns, while there is one.
@@ -117,6 +119,7 @@ impl Hub {
             ready: BTreeSet::new(),
             last_stream: 0,
             timers: BTreeSet::new(),
+            windows: ProgressWindows::default(),
             step_limit: None,
             large_scan: None,
             queue: VecDeque::new(),
@@ -156,7 +159,7 @@ impl Hub {
                 hub.update_ready(slot);
             }),
         }
-        self.catch_up();
+        self.finish_step();
     }
 
     /// A step that creates a watch, which is canceled when its user loses the
@@ -170,7 +173,7 @@ impl Hub {
     ) {
         self.advance_time(now);
         self.with_stream(stream, |hub, slot| hub.on_create(slot, watch, Some(permit)));
-        self.catch_up();
+        self.finish_step();
     }
 
     /// Passes over batches that were not sent, because they have no event for any watch: see
@@ -230,7 +233,8 @@ impl Hub {
         if !self.ready.is_empty() || self.large_scan.is_some() {
             return Some(self.now);
         }
-        self.timers.first().map(|(at, _)| *at).into_iter().chain(self.states.deadline()).min()
+        let tick = self.timers.first().map(|(at, _)| *at);
+        [tick, self.windows.deadline(), self.states.deadline()].into_iter().flatten().min()
     }
 
     /// The state that the hub has reached.
@@ -268,6 +272,11 @@ impl Hub {
         self.run_timers();
     }
 
+    fn finish_step(&mut self) {
+        self.catch_up();
+        self.notify_polling_streams();
+    }
+
     pub(super) fn with_stream(&mut self, stream: StreamId, then: impl FnOnce(&mut Hub, u32)) {
         if let Some(slot) = self.slots.get(&stream).copied() {
             then(self, slot);
@@ -287,6 +296,7 @@ impl Hub {
             self.remove_watcher(watcher);
         }
         self.ready.remove(&slot);
+        self.close_window(slot);
         let stream = self.streams.remove(slot);
         if let Some(tick) = stream.next_tick {
             self.timers.remove(&(tick, slot));

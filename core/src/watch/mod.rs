@@ -20,6 +20,7 @@ mod index;
 mod intervals;
 mod large;
 mod permit;
+mod polling;
 mod progress;
 mod readable;
 mod router;

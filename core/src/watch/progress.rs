@@ -11,6 +11,7 @@ impl Hub {
     /// synced; otherwise nothing. As in etcd, a watch that a compaction ended prevents it until the
     /// client cancels that watch. Without credit, the notification is dropped.
     pub(super) fn on_progress(&mut self, slot: u32) {
+        self.record_progress_request(slot);
         let stream = self.streams.get(slot);
         // A client resumes after the answer's revision, which must not take it to before a watch's start.
         let mut watchers = stream.watches.values().map(|watch| self.watchers.get(*watch));
@@ -86,7 +87,7 @@ impl Hub {
     }
 
     /// Notifies a watch if it is up to date and its stream has credit.
-    fn notify(&mut self, watch: u32) {
+    pub(super) fn notify(&mut self, watch: u32) {
         let watcher = self.watchers.get(watch);
         if self.is_up_to_date(watcher) && self.streams.get(watcher.stream).has_credit() {
             self.respond(watcher.stream, watcher.id, self.revision, WatchResponse::Progress);

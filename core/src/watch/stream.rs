@@ -2,6 +2,7 @@
 
 use super::index::IndexSlot;
 use super::intervals::mix;
+use super::polling::StreamPolling;
 use super::{StreamId, Watch, WatchPermit};
 use crate::types::Instant;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -60,6 +61,7 @@ pub(super) struct OpenStream {
     period: Duration,
     /// The next tick, if the timer is active.
     pub(super) next_tick: Option<Instant>,
+    pub(super) polling: StreamPolling,
 }
 
 impl OpenStream {
@@ -80,6 +82,7 @@ impl OpenStream {
             first_tick: now.after(period),
             period,
             next_tick: None,
+            polling: StreamPolling::default(),
         }
     }
 

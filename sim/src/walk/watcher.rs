@@ -101,14 +101,15 @@ impl Watchers {
         members: &Members,
         env: &mut Environment,
     ) -> Option<(usize, HubInput)> {
-        env.schedule_after(LOOK, WalkEvent::Watch { watcher: number });
+        let poll = Some(env.knobs().progress_poll).filter(|interval| !interval.is_zero());
+        env.schedule_after(poll.unwrap_or(LOOK), WalkEvent::Watch { watcher: number });
         let lives = self.stream_of(number, members).filter(|at| serving.contains(&at.member));
         let watcher = &mut self.all[number];
         // Sometimes the watcher leaves by itself: a client's connection may break at any time.
         if let Some(at) = lives
             && !watcher.model.random.happens(20)
         {
-            let asks = watcher.model.random.happens(100);
+            let asks = poll.is_some() || watcher.model.random.happens(100);
             return asks.then_some((at.member, HubInput::Progress { stream: at.stream }));
         }
         watcher.model.current_watch.on_stream_broken();

@@ -11,6 +11,7 @@
 //! take all                        from now on deliveries are received immediately
 //! unread put a=1                  one step, after which the hub is not polled
 //! once create 1 a                 one step; otherwise as many as the hub requests
+//! batches                         which batches the hub needs
 //! ```
 
 use super::store::{Change, Store};
@@ -170,6 +171,9 @@ pub(crate) fn run(state: &mut State, words: &[&str]) -> Vec<String> {
             state.step(HubInput::Applied(batch))
         }
         ["deadline"] => vec![state.hub.deadline().map_or("none".into(), |at| time(at.0))],
+        ["batches"] => {
+            vec![if state.hub.needs_all_batches() { "all" } else { "with events" }.into()]
+        }
         ["counts"] => vec![format!("{:?}", state.hub.counts())],
         _ => panic!("no such command: {words:?}"),
     }

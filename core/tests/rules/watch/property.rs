@@ -40,7 +40,7 @@ enum Step {
         keep: i64,
     },
     Tick {
-        seconds: u64,
+        millis: u64,
     },
     Reopen {
         stream: u64,
@@ -83,7 +83,8 @@ fn step() -> impl Strategy<Value = Step> {
         2 => stream.clone().prop_map(|stream| Step::Progress { stream }),
         4 => (stream.clone(), 1usize..8).prop_map(|(stream, count)| Step::Take { stream, count }),
         1 => (0i64..20).prop_map(|keep| Step::Compact { keep }),
-        1 => (1u64..400).prop_map(|seconds| Step::Tick { seconds }),
+        1 => (1000u64..400_000).prop_map(|millis| Step::Tick { millis }),
+        3 => (1u64..40).prop_map(|millis| Step::Tick { millis }),
         1 => stream.prop_map(|stream| Step::Reopen { stream }),
     ]
 }
@@ -229,8 +230,8 @@ impl World {
                     self.step(HubInput::Applied(batch));
                 }
             }
-            Step::Tick { seconds } => {
-                self.now = Instant(self.now.0 + seconds * 1_000_000_000);
+            Step::Tick { millis } => {
+                self.now = Instant(self.now.0 + millis * 1_000_000);
                 self.step(HubInput::Tick);
             }
             Step::Reopen { stream } => {
@@ -285,6 +286,7 @@ impl World {
                     client.watches.iter().filter(|(own, _)| id == -1 || **own == id)
                 {
                     assert!(observed.compacted.is_none(), "an ended watch holds it back");
+                    assert!(id == -1 || observed.watch.progress, "the watch has not opted in");
                     check_prefix(observed, &self.history, Some(revision));
                 }
             }

@@ -54,7 +54,7 @@ pub enum HubCall {
     Applied(Arc<Batch>),
     /// The same, and the batches that were left out before it concern no watch.
     Routed(RoutedBatch),
-    /// Batches were left out because too many waited: the hub asks for the newest state.
+    /// Batches that the hub has to know of were left out: it asks for the newest state.
     Missed(HubRoute),
     /// A client has opened a stream; its responses go into the mailbox.
     Open(StreamId, MailboxSender),
@@ -261,6 +261,10 @@ pub struct HubRunner {
     /// What the streams read stored events from.
     states: SharedStates,
     counts: Option<HubCounts>,
+    /// Its place among the hubs, if there are several.
+    route: Option<HubRoute>,
+    /// What the route was last told.
+    needs_all_batches: bool,
 }
 
 impl HubRunner {
@@ -274,6 +278,8 @@ impl HubRunner {
             streams: BTreeMap::new(),
             states: SharedStates::default(),
             counts: None,
+            route: None,
+            needs_all_batches: false,
         }
     }
 
@@ -283,9 +289,16 @@ impl HubRunner {
         HubRunner { counts: Some(metrics.hub()), ..self }
     }
 
+    /// The same runner, which can ask for the batches that this handle would leave out.
+    pub(crate) fn with_route_of(self, hub: &HubHandle) -> HubRunner {
+        HubRunner { route: hub.route.clone(), ..self }
+    }
+
     /// Processes one call; [`settle`](HubRunner::settle) then delivers the responses.
     pub fn turn(&mut self, now: Instant, call: HubCall) {
         let input = match call {
+            // A notification that is due should tell the newest revision. The step for that state runs the timers.
+            HubCall::Tick if self.route.as_ref().is_some_and(HubRoute::advance) => return,
             HubCall::Tick => HubInput::Tick,
             HubCall::Applied(batch) => HubInput::Applied(batch),
             HubCall::Routed(RoutedBatch { batch, .. }) => {
@@ -294,7 +307,10 @@ impl HubRunner {
                 }
                 HubInput::Applied(batch)
             }
-            HubCall::Missed(route) => return route.advance(),
+            HubCall::Missed(route) => {
+                route.advance();
+                return;
+            }
             HubCall::Open(stream, answers) => {
                 if let Some(counts) = &self.counts {
                     answers.count_events(counts.queue());
@@ -346,7 +362,16 @@ impl HubRunner {
             Some(hub) => self.states.publish(hub),
             None => self.states.clear(),
         }
+        self.update_route();
         self.hub.as_ref().and_then(Hub::deadline)
+    }
+
+    fn update_route(&mut self) {
+        let Some(route) = &self.route else { return };
+        let needs_all = self.hub.as_ref().is_some_and(Hub::needs_all_batches);
+        if std::mem::replace(&mut self.needs_all_batches, needs_all) != needs_all {
+            route.set_unfiltered(needs_all);
+        }
     }
 }
 
@@ -442,7 +467,7 @@ pub(crate) mod tests {
             );
             let handle = Handle::new(inbox.clone(), inbox, Arc::clone(&shared));
             let (hub, calls) = HubHandle::for_shards(shards, 1).swap_remove(0);
-            let runner = HubRunner::new(HubConfig::default(), handle);
+            let runner = HubRunner::new(HubConfig::default(), handle).with_route_of(&hub);
             Interleaving {
                 store,
                 auth: Arc::default(),
@@ -577,6 +602,43 @@ pub(crate) mod tests {
             world.put_key(key, vec![b'1']);
             world.publish();
             assert_eq!(world.turn(), wakes, "{key}");
+        }
+    }
+
+    #[test]
+    fn one_of_several_hubs_is_woken_for_all_keys_while_a_client_polls() {
+        let mut world = Interleaving::among(NonZeroUsize::new(2).expect("it is two"));
+        let mut stream = world.hub.open();
+        let watch = Watch { keys: Some(Keys::One("a".into())), progress: true, ..Watch::default() };
+        stream.create_permitted(watch, WatchPermit::anonymous(&view(&world.store)));
+        stream.progress();
+        stream.progress();
+        // The time in ms, the number of puts, the calls that they cause, and what the client knows after a tick.
+        let table = [
+            ("the window opens", 0, 0, 0, 1),
+            ("during a pause", 1, 1, 0, 1),
+            ("the pause ends", 4, 1, 0, 3),
+            ("nothing is new", 10, 0, 0, 3),
+            ("more batches than may wait", 11, 100, 1, 103),
+            ("nothing is new again", 20, 0, 0, 103),
+            ("the window closes", 100, 1, 1, 103),
+            ("it is closed", 110, 1, 0, 103),
+        ];
+        let (mut cx, mut known) = (Context::from_waker(Waker::noop()), 0);
+        for (case, millis, puts, calls, revision) in table {
+            let waiting = world.calls.len();
+            (0..puts).for_each(|_| world.put_key("other", vec![b'1']));
+            world.publish();
+            assert_eq!(world.calls.len() - waiting, calls, "{case}");
+            world.hub.call(HubCall::Tick);
+            while let Ok(call) = world.calls.try_recv() {
+                world.runner.turn(Instant(millis * 1_000_000), call);
+                world.runner.settle();
+            }
+            while let Poll::Ready(Some(delivery)) = stream.poll_delivery(&mut cx) {
+                known = delivery.revision;
+            }
+            assert_eq!(known, revision, "{case}");
         }
     }
 

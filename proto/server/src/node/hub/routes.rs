@@ -4,11 +4,15 @@
 //! A stream enters its keys here before its hub creates a watch, and under the same lock the hub is sent the
 //! newest state. From then on it gets every batch with an event for these keys. So whatever it was not sent,
 //! it may skip. A hub that is too slow gets no batches for a while, and reads the history instead.
+//!
+//! While a client that polls for progress waits for the next revision, any other batch wakes its hub too. The
+//! hub then asks for the newest state, so such batches neither fill its queue nor count as missed.
 
 use super::HubCall;
 use keel_core::View;
 use keel_core::output::Batch;
 use keel_core::watch::{Coverage, Router};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 
@@ -34,6 +38,8 @@ pub struct RoutedBatch {
 struct Routes {
     router: Router,
     hubs: Vec<RoutedHub>,
+    /// The hubs that every batch wakes.
+    unfiltered: BTreeSet<usize>,
     /// The state after the last batch.
     view: Option<View>,
     batches: u64,
@@ -48,6 +54,8 @@ struct RoutedHub {
     sent: u64,
     /// Whether it has missed a batch that concerned it.
     has_missed: bool,
+    /// Whether it has been woken to ask for the newest state, and has not done so yet.
+    is_woken: bool,
 }
 
 impl HubRoute {
@@ -58,11 +66,13 @@ impl HubRoute {
             queued: Arc::default(),
             sent: 0,
             has_missed: false,
+            is_woken: false,
         };
         let hubs = calls.iter().map(hub).collect();
         let routes = Arc::new(Mutex::new(Routes {
             router: Router::new(seed),
             hubs,
+            unfiltered: BTreeSet::new(),
             view: None,
             batches: 0,
         }));
@@ -72,13 +82,11 @@ impl HubRoute {
     /// Sends a batch to all hubs that it concerns.
     pub(super) fn applied(&self, batch: &Arc<Batch>) {
         let mut guard = self.lock();
-        let Routes { router, hubs, view, batches } = &mut *guard;
+        let Routes { router, hubs, unfiltered, view, batches } = &mut *guard;
         *batches += 1;
         let before = view.replace(batch.view.clone());
-        let mut send = |hub: usize| {
-            let route = || HubRoute { routes: Arc::clone(&self.routes), hub };
-            hubs[hub].send(*batches, batch, route);
-        };
+        let route = |hub| HubRoute { routes: Arc::clone(&self.routes), hub };
+        let mut send = |hub: usize| hubs[hub].send(*batches, batch, || route(hub));
         let revision = batch.events.last().map_or(batch.before, |event| event.revision.main);
         // A snapshot has no events. A change of users may end any watch, and a compaction may notify any.
         let only_writes = before.as_ref().is_some_and(|it| {
@@ -88,6 +96,9 @@ impl HubRoute {
         match only_writes && revision == batch.view.kv.revision() && !batch.omits_events() {
             true => router.route(&batch.events, send),
             false => router.hubs().for_each(&mut send),
+        }
+        for &hub in unfiltered.iter() {
+            hubs[hub].wake(*batches, || route(hub));
         }
         // Outside of the lock: this frees what only the old state held.
         drop(guard);
@@ -106,9 +117,23 @@ impl HubRoute {
         }
     }
 
-    /// Sends this hub the newest state, unless it has that.
-    pub(super) fn advance(&self) {
-        self.lock().advance(self.hub);
+    /// Sets whether every batch wakes this hub. If so, it is first sent the newest state.
+    pub(super) fn set_unfiltered(&self, is_unfiltered: bool) {
+        let mut routes = self.lock();
+        if is_unfiltered {
+            routes.unfiltered.insert(self.hub);
+            routes.advance(self.hub);
+        } else {
+            routes.unfiltered.remove(&self.hub);
+        }
+    }
+
+    /// Sends this hub the newest state, unless it has that. Returns whether it was sent.
+    pub(super) fn advance(&self) -> bool {
+        let mut routes = self.lock();
+        let is_behind = routes.hubs[self.hub].sent < routes.batches;
+        routes.advance(self.hub);
+        is_behind
     }
 
     fn lock(&self) -> MutexGuard<'_, Routes> {
@@ -119,6 +144,7 @@ impl HubRoute {
 impl Routes {
     fn advance(&mut self, hub: usize) {
         let hub = &mut self.hubs[hub];
+        hub.is_woken = false;
         let Some(view) = self.view.as_ref().filter(|_| hub.sent < self.batches) else { return };
         hub.sent = self.batches;
         let batch =
@@ -145,6 +171,12 @@ impl RoutedHub {
         self.sent = number;
         let routed = RoutedBatch { batch: Arc::clone(batch), _queued: Arc::clone(&self.queued) };
         self.call(HubCall::Routed(routed));
+    }
+
+    fn wake(&mut self, number: u64, route: impl FnOnce() -> HubRoute) {
+        if self.sent < number && !std::mem::replace(&mut self.is_woken, true) {
+            self.call(HubCall::Missed(route()));
+        }
     }
 
     fn call(&self, call: HubCall) {
