@@ -15,6 +15,7 @@ from sandbox import SCRATCH, Sandbox, run, until
 # The readiness probe of the Helm chart.
 PROBE_PATH, PROBE_PERIOD, PROBE_TIMEOUT, PROBE_FAILURES = "/readyz?quorum", 2, 5, 2
 NGINX_PORT, HAPROXY_PORT, APISERVER_PORT = 8001, 8002, 6443
+APISERVER_HEADERS = {"Authorization": f"Bearer {PASSWORD}"}
 
 
 class Service:
@@ -85,6 +86,13 @@ def haproxy(sandbox: Sandbox, members: Sequence[Member]) -> str:
 
 
 def apiserver(sandbox: Sandbox, members: Sequence[Member], program: str) -> str:
+    # Without the cache, every list is a RangeStream, and every watch is a watch at a member.
+    start_apiserver(sandbox, members, program, watch_cache=False)
+    return f"{ROUTER}:{APISERVER_PORT}"
+
+
+def start_apiserver(sandbox: Sandbox, members: Sequence[Member], program: str, *extra: str, watch_cache: bool) -> int:
+    """Returns its process id once it is ready."""
     key, tokens = SCRATCH / "accounts.key", SCRATCH / "tokens.csv"
     run(f"openssl ecparam -name prime256v1 -genkey -noout -out {key}")
     tokens.write_text(f"{PASSWORD},admin,admin,system:masters\n")
@@ -101,19 +109,22 @@ def apiserver(sandbox: Sandbox, members: Sequence[Member], program: str) -> str:
         "--enable-priority-and-fairness=false",
         # These would watch kinds that the clients use.
         "--disable-admission-plugins=LimitRanger,ResourceQuota",
-        # Without the cache, every list is a RangeStream, and every watch is a watch at a member.
-        "--watch-cache=false",
+        f"--watch-cache={watch_cache}",
     ]
-    sandbox.spawn("apiserver", [program, *flags])
+    process = sandbox.spawn("apiserver", [program, *flags, *extra])
     until("the API server is ready", apiserver_is_ready, 120)
-    return f"{ROUTER}:{APISERVER_PORT}"
+    return process.pid
+
+
+def connect_to_apiserver() -> HTTPSConnection:
+    tls = ssl.create_default_context(cafile=SCRATCH / "apiserver.crt")
+    return HTTPSConnection(ROUTER, APISERVER_PORT, timeout=5, context=tls)
 
 
 def apiserver_is_ready() -> bool:
     try:
-        tls = ssl.create_default_context(cafile=SCRATCH / "apiserver.crt")
-        with closing(HTTPSConnection(ROUTER, APISERVER_PORT, timeout=5, context=tls)) as connection:
-            connection.request("GET", "/readyz", headers={"Authorization": f"Bearer {PASSWORD}"})
+        with closing(connect_to_apiserver()) as connection:
+            connection.request("GET", "/readyz", headers=APISERVER_HEADERS)
             return connection.getresponse().status == 200
     except (OSError, HTTPException):
         return False
