@@ -1,6 +1,6 @@
 //! Fetches clients from their languages' registries, and builds them once, in the target directory.
 
-use keel_testing::tool::ToolOutput;
+use keel_testing::tool::{Tool, ToolOutput};
 use keel_testing::{files, program, releases};
 use ring::digest::{Context, SHA256};
 use std::collections::BTreeMap;
@@ -38,6 +38,7 @@ const JAVA: &[(&str, &str)] = &[
 /// `etcd3` works neither with newer versions of `tenacity` nor with protobuf's C implementation.
 /// `grpcio-tools` contains a protoc.
 const PACKAGES: &[&str] = &["etcd3==0.12.0", "tenacity==6.1.0", "aetcd==1.0.0", "grpcio-tools"];
+const NODE_PACKAGES: &[&str] = &["etcd3@1.1.2", "@grpc/grpc-js@1.14.7"];
 
 /// Why a client is unavailable: a missing program, or an unreachable registry.
 pub(crate) type Missing = String;
@@ -46,14 +47,32 @@ pub(crate) type Missing = String;
 pub(crate) fn command(source: Source) -> Result<Command, Missing> {
     match source {
         Source::Go(version) => go(version, "go").map(Command::new),
-        Source::Java => java(),
+        Source::Java => java(Path::new("Program")),
         Source::Python(file) => python().map(|dir| python_command(&dir, &[file])),
-        Source::Rust => rust(),
+        Source::Rust => rust("client", include_str!("rust/main.rs")),
         Source::Ours => Ok(Command::new(program("etcdctl"))),
         Source::Theirs => {
             let peers = releases::newest().ok_or("there is no etcdctl of etcd's")?;
             Ok(Command::new(&peers.etcdctl))
         }
+    }
+}
+
+/// The command that runs a program of one file. The language is named as on a Markdown code block.
+pub(crate) fn example(language: &str, text: &str) -> Result<Command, Missing> {
+    let newest = releases::RELEASES[0];
+    match language {
+        "go" if text.contains("func main()") => {
+            go_build(newest, &["build"], &[("main.go", text)]).map(Command::new)
+        }
+        "go" => go_build(newest, &["test", "-c", "-vet=off"], &[("main_test.go", text)])
+            .map(Command::new),
+        "java" => java(&once("java", "", &[("Hello.java", text)], |_| Ok(()))?.join("Hello.java")),
+        "python" => python().map(|dir| python_command(&dir, &["-c", text])),
+        "js" => node(text),
+        "rust" => rust("example", text),
+        "sh" => Ok(Tool::new("bash").command(&["-euo", "pipefail", "-c", text])),
+        _ => panic!("no client is installed for {language}"),
     }
 }
 
@@ -65,18 +84,25 @@ pub(crate) fn go(version: &str, folder: &str) -> Result<PathBuf, Missing> {
         let text = files::read_to_string(entry.path());
         sources.insert(entry.file_name().display().to_string(), text);
     }
+    let sources: Vec<_> =
+        sources.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
+    go_build(version, &["build"], &sources)
+}
+
+fn go_build(version: &str, verb: &[&str], sources: &[(&str, &str)]) -> Result<PathBuf, Missing> {
     let mut files = vec![("go.mod", "module client\n\ngo 1.24\n")];
-    files.extend(sources.iter().map(|(name, text)| (name.as_str(), text.as_str())));
+    files.extend_from_slice(sources);
     let client = format!("go.etcd.io/etcd/client/v3@{version}");
     let dir = once("go", &client, &files, |dir| {
         fetched(releases::go_tool(dir).args(["get", &client]))?;
-        ToolOutput::of(releases::go_tool(dir).args(["build", "-o", "client", "."])).ok();
+        ToolOutput::of(releases::go_tool(dir).args(verb).args(["-o", "client", "."])).ok();
         Ok(())
     })?;
     Ok(dir.join("client"))
 }
 
-fn java() -> Result<Command, Missing> {
+/// `main` is one of the classes here, or a source file.
+fn java(main: &Path) -> Result<Command, Missing> {
     // The libraries stay beside the program, which may outlive the home directory.
     let repository = "-Dmaven.repo.local=repository";
     let dir = once("java", repository, JAVA, |dir| {
@@ -91,7 +117,7 @@ fn java() -> Result<Command, Missing> {
     // It runs for a minute next to many other processes: a fast start matters, not peak speed.
     let mut java = Command::new("java");
     java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-cp"]);
-    java.arg(format!("{}:{}", libraries(&dir), dir.display())).arg("Program");
+    java.arg(format!("{}:{}", libraries(&dir), dir.display())).arg(main);
     Ok(java)
 }
 
@@ -116,11 +142,21 @@ fn python_command(dir: &Path, words: &[&str]) -> Command {
     python
 }
 
-fn rust() -> Result<Command, Missing> {
+fn node(text: &str) -> Result<Command, Missing> {
+    let dir = once("node", &format!("{NODE_PACKAGES:?}"), &[], |dir| {
+        let install = ["install", "--no-audit", "--ignore-scripts", "--prefix", "."];
+        fetched(Command::new("npm").args(install).args(NODE_PACKAGES).current_dir(dir))
+    })?;
+    Ok(Tool::new("node").in_dir(&dir).command(&["--input-type=module", "--eval", text]))
+}
+
+/// Each program needs a name of its own, because all share one target directory.
+fn rust(name: &str, text: &str) -> Result<Command, Missing> {
+    let manifest = include_str!("rust/Cargo.toml").replace(r#""client""#, &format!("{name:?}"));
     // Libraries have the same versions as in the workspace, if it uses them.
     let files = [
-        ("Cargo.toml", include_str!("rust/Cargo.toml")),
-        ("main.rs", include_str!("rust/main.rs")),
+        ("Cargo.toml", manifest.as_str()),
+        ("main.rs", text),
         ("Cargo.lock", include_str!("../../../Cargo.lock")),
     ];
     let tools = python()?.join("packages");
@@ -136,7 +172,7 @@ fn rust() -> Result<Command, Missing> {
         fetched(cargo().arg("fetch"))?;
         // The built libraries are kept when only the program changes.
         ToolOutput::of(cargo().args(["build", "--target-dir", "../target"])).ok();
-        let program = dir.join("../target/debug/client");
+        let program = dir.join("../target/debug").join(name);
         fs::copy(program, dir.join("client")).expect("the file can be copied");
         Ok(())
     })?;

@@ -7,8 +7,10 @@
 //! `KEEL_SERVER=PROGRAM` tests another server, such as a real etcd; `KEEL_CLIENTS=NAME,NAME`
 //! selects clients, and `KEEL_ROUNDS` sets how often each member is restarted.
 //!
-//! `workloads` is a test of its own, of real clients at a server with little memory.
+//! `workloads` is a test of its own, of real clients at a server with little memory. `examples`
+//! runs the manual's programs for application developers.
 
+mod examples;
 mod install;
 mod program;
 mod seen;
