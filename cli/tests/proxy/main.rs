@@ -6,6 +6,7 @@ mod gateway;
 mod grpc;
 mod leasing;
 mod memory;
+mod polling;
 mod refused;
 mod upstream;
 mod watches;

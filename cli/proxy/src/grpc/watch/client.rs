@@ -3,6 +3,7 @@
 use super::events::Events;
 use super::feed::{ClusterWatch, Feed};
 use super::outbox::{Outbox, OutboxBody};
+use super::recent::LastTime;
 use crate::grpc::message::framed_before;
 use bytes::Bytes;
 use keel_transport::budget::{ClientShare, HeldBytes};
@@ -49,6 +50,9 @@ pub(super) struct Watcher {
     /// The first revision that it may lack; zero for the latest, until it is created. It never goes back.
     pub(super) next: Cell<i64>,
     pub(super) wants_notifications: bool,
+    /// When its client last requested progress, and when it was last notified without a request.
+    pub(super) last_request: LastTime,
+    pub(super) last_notification: LastTime,
     pub(super) created_revision: CreatedRevision,
     /// Dropped when the client knows whether the watcher exists.
     pub(super) creation: Cell<Option<oneshot::Sender<()>>>,
@@ -164,6 +168,7 @@ impl Watcher {
     pub(super) fn request_progress(&self) {
         if let Some(source) = self.source.borrow().upgrade() {
             self.client.awaited.borrow_mut().insert(self.id);
+            self.last_request.record();
             source.feed.request_progress();
         }
     }
@@ -225,7 +230,7 @@ impl Watcher {
         raise(&self.client.newest, next - 1);
     }
 
-    /// Takes a notification: a periodic one, or the answer to a request.
+    /// Takes a notification: one that the member sends by itself, or the answer to a request.
     pub(super) fn on_progress(&self, head: &pb::WatchResponse) {
         let header = head.header.unwrap_or_default();
         raise(&self.next, header.revision + 1);
@@ -234,9 +239,18 @@ impl Watcher {
         } else if let Some(revision) = self.reached()
             && self.wants_notifications
             && !self.client.lags()
+            && !(self.last_notification.is_recent() && self.shares_polled_feed())
         {
+            self.last_notification.record();
             self.client.notify(self.id, revision, header);
         }
+    }
+
+    /// Whether only other clients request progress on its feed. A member then sends up to 250 notifications a
+    /// second, for which this watcher does not wait. It gets one a second.
+    fn shares_polled_feed(&self) -> bool {
+        let source = self.source.borrow().upgrade();
+        !self.last_request.is_recent() && source.is_some_and(|it| it.feed.last_request.is_recent())
     }
 }
 

@@ -5,6 +5,7 @@ use super::client::{WatchClient, Watcher};
 use super::events::Events;
 use super::hub::{Subject, WatchHub};
 use super::oversized::{OversizedResponse, PASSING_BYTES};
+use super::recent::LastTime;
 use crate::grpc::connection::Pool;
 use crate::grpc::message::{framed, streaming_body};
 use crate::grpc::window::EventMemory;
@@ -66,6 +67,8 @@ pub(super) struct Feed {
     watch_added: Notify,
     pub(super) wants_progress: Cell<bool>,
     progress_requested: Notify,
+    /// When it last sent a progress request.
+    pub(super) last_request: LastTime,
     task: Cell<Option<AbortHandle>>,
 }
 
@@ -216,6 +219,7 @@ impl Feed {
                 }
             }
             self.stream.borrow_mut().progress_requests += 1;
+            self.last_request.record();
             self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
         }
     }

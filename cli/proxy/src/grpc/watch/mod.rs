@@ -17,6 +17,7 @@ mod feed;
 mod hub;
 mod outbox;
 mod oversized;
+mod recent;
 
 pub(super) use hub::WatchHub;
 
@@ -173,6 +174,8 @@ impl ClientStream {
             start: request.start_revision,
             next: Cell::new(request.start_revision),
             wants_notifications: request.progress_notify,
+            last_request: Default::default(),
+            last_notification: Default::default(),
             created_revision: self.created_revision,
             creation: Cell::new(Some(creation)),
             source: RefCell::default(),
