@@ -31,6 +31,7 @@ pub struct Resources {
     pub(crate) leader_priority: u8,
     pub(crate) compacts_at_quota: bool,
     pub(crate) expired_revision: Option<i64>,
+    pub(crate) is_shadow: bool,
 }
 
 crate::code::code!(struct Resources {
@@ -41,6 +42,7 @@ crate::code::code!(struct Resources {
     leader_priority,
     compacts_at_quota,
     expired_revision,
+    is_shadow,
 });
 
 impl Resources {
@@ -55,6 +57,7 @@ impl Resources {
             leader_priority: LEADER_PRIORITY_DEFAULT,
             compacts_at_quota: false,
             expired_revision: None,
+            is_shadow: false,
         }
     }
 
@@ -92,6 +95,13 @@ impl Resources {
     #[must_use]
     pub fn with_expired_revision(self, expired_revision: Option<i64>) -> Resources {
         Resources { expired_revision, ..self }
+    }
+
+    /// The same for a member that is a [shadow](crate::shadow) until it is promoted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shadowing(self, is_shadow: bool) -> Resources {
+        Resources { is_shadow, ..self }
     }
 
     /// The bytes of changes after which a checkpoint is due.

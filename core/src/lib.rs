@@ -52,6 +52,8 @@ pub mod recording;
 pub mod rng;
 pub mod rollback;
 #[doc(hidden)]
+pub mod shadow;
+#[doc(hidden)]
 pub mod startup;
 pub mod steps;
 mod storage;

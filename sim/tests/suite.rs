@@ -119,6 +119,16 @@ fn an_archive_holds_what_the_cluster_had() {
     }
 }
 
+/// Shadows affect nobody under any fault, catch up, and serve once they are promoted.
+#[test]
+fn members_may_join_as_shadows() {
+    let plans = (1..).map(|seed| Scenario::random(Level::Core, seed));
+    for mut plan in plans.filter(|plan| plan.to_string().contains("add-learner")).take(5) {
+        plan.knobs.shadow = 1;
+        assert_eq!(plan.run().violation, None, "{plan}");
+    }
+}
+
 /// The power of a single member fails at the n-th disk operation from a given time, and again while
 /// it starts. In the end it must start with everything that it has acknowledged.
 #[test]

@@ -88,6 +88,13 @@ impl Node {
         self.outbox.push(Output::Members(Arc::clone(self.state.cluster())));
     }
 
+    /// Whether this member is still a [shadow](crate::shadow).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_shadow(&self) -> bool {
+        self.raft.is_shadow()
+    }
+
     /// On the leader, proposes a change of the cluster version if one is due: up to the lowest
     /// version of all members, or down to the target of a downgrade. Ends a downgrade when all
     /// members run the target version.
@@ -163,6 +170,7 @@ impl Node {
             self.retry_before(self.raft.term());
         }
         if !self.incarnation.is_published()
+            && !self.is_shadow()
             && self.requests.find_internal(&InternalProposal::Publish).is_none()
         {
             self.publish_self();

@@ -168,6 +168,7 @@ impl Node {
         };
         node.emit_members();
         node.apply_committed(usize::MAX);
+        node.raft.end_shadow_if_promoted();
         if node.raft.config().only_voter_is(node.config.id) {
             // No other member can become leader, so there is nothing to wait for.
             node.raft.campaign(now);
@@ -196,6 +197,9 @@ impl Node {
         let applied = self.state.index();
         if !self.is_apply_behind {
             self.apply_committed(APPLY_LARGE_BYTES);
+        }
+        if self.raft.end_shadow_if_promoted() {
+            self.publish_self();
         }
         if let Some(batch) = self.raft.take_spill() {
             self.outbox.push(Output::Spill(Box::new(batch)));

@@ -116,7 +116,8 @@ impl FollowerPace {
 impl Raft {
     pub(crate) fn with_resources(self, resources: Resources) -> Raft {
         let flow = Flow::new(Budget(resources.memory_bytes));
-        Raft { flow: Flow { can_spill: resources.can_spill, ..flow }, ..self }
+        let Resources { can_spill, is_shadow, .. } = resources;
+        Raft { flow: Flow { can_spill, ..flow }, is_shadow, ..self }
     }
 
     pub(crate) fn can_spill(&self) -> bool {
@@ -254,7 +255,7 @@ impl Raft {
         self.flow.lagging_since = self.flow.lagging_since.and(Some(self.now));
     }
 
-    /// Whether writes have waited for a checkpoint for so long that they are refused.
+    /// Whether writes have waited for a checkpoint for so long that they will soon be refused.
     pub(super) fn is_checkpoint_stalled(&self) -> bool {
         self.checkpoint_wait() >= REQUEST_TIMEOUT_BASE
     }

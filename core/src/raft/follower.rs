@@ -127,7 +127,7 @@ impl Raft {
                 }
                 self.commit_to(commit.min(last));
                 self.acknowledge_while_full();
-                self.send(from, Body::HeartbeatAck { context });
+                self.answer_heartbeat(from, context);
             }
             Body::Snapshot { index, term, config } => {
                 self.on_leader_contact(from);

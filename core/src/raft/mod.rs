@@ -26,6 +26,7 @@ mod outputs;
 mod progress;
 mod relay;
 mod samples;
+mod shadow;
 mod succession;
 mod voter;
 
@@ -176,6 +177,7 @@ pub struct Raft {
     log: RaftLog,
     flow: Flow,
     monitor: HealthMonitor,
+    is_shadow: bool,
     /// The highest commit index in a leader's append since the start; `None` before the first one.
     announced: Option<Index>,
     role: RaftRole,
@@ -211,6 +213,7 @@ crate::code::code!(struct Raft {
     log,
     flow,
     monitor,
+    is_shadow,
     announced,
     role,
     fast_campaigns,
@@ -245,6 +248,7 @@ impl Raft {
             log,
             flow: Flow::new(Budget::UNLIMITED),
             monitor: HealthMonitor::default(),
+            is_shadow: false,
             announced: None,
             role,
             fast_campaigns: None,
@@ -422,6 +426,7 @@ impl Raft {
     ) -> Result<Option<Index>, Refusal> {
         self.now = self.now.max(now);
         match &self.role {
+            _ if self.is_shadow => Err(Refusal::ProposalDropped),
             RaftRole::Leader(_) => self.append_proposals(alloc::vec![payload]).map(Some),
             RaftRole::Candidate(_) => Err(Refusal::NoLeader),
             RaftRole::Follower(_) if self.leader == NodeId::NONE => Err(Refusal::NoLeader),

@@ -233,7 +233,8 @@ impl Raft {
             commit: self.log.commit,
             disk: self.worst_write(),
             confirmed: self.leader_confirmed_at().map(|at| self.now.since(at)),
-            delay: self.client_delay(),
+            // Without it, no peer takes a shadow for its relay.
+            delay: self.client_delay().filter(|_| !self.is_shadow()),
             commit_time: self.commit_time_as_leader(),
             was_slow_leader: self.monitor.handover.was_slow_leader(),
             interval: self.review_interval(),

@@ -10,6 +10,7 @@ mod lone_member;
 mod monitored;
 mod replay;
 mod reports;
+mod shadow;
 
 use keel_core::entry::{Entry, HardState, Payload};
 use keel_core::members::Member;

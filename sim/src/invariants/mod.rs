@@ -20,6 +20,7 @@ pub mod permits;
 pub mod quorum;
 pub mod reference;
 pub mod search;
+pub(crate) mod shadow;
 pub mod space;
 pub mod steps;
 pub mod takeover;

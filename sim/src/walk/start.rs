@@ -74,6 +74,7 @@ impl Walk {
         let memory = memory_of_start(at, member.boot, knobs);
         let resources = Resources::new(memory, planner.is_disk_full())
             .compacting_at_quota(!old && release.happens(knobs.compact_at_quota))
+            .shadowing(knobs.starts_as_shadow(at))
             .with_leader_priority(knobs.leader_priority(at));
         let resources = if is_monitored { resources.monitored().spilling() } else { resources };
         let mut node = RecordedNode::new(config, boot, seed.number(), now, resources, finished);

@@ -18,7 +18,7 @@ use crate::invariants::logs::Logs;
 use crate::invariants::once::ProposalLog;
 use crate::invariants::quorum::Quorum;
 use crate::invariants::reference::Reference;
-use crate::invariants::{Violation, check_quorum, lease, linear, search, versions};
+use crate::invariants::{Violation, check_quorum, lease, linear, search, shadow, versions};
 use keel_core::raft::Body;
 use keel_core::{Index, NodeId, Note, Output, Ticket};
 use quota_recovery::DisarmCheck;
@@ -72,6 +72,9 @@ impl Oracle {
                 members[at].promises.record_message(*to, message);
                 self.leaders.check_message_term(member_id(at), message)?;
                 self.check_message(at, life, &message.body, members, env)?;
+                if env.knobs().starts_as_shadow(at) && is_learner(at, life) {
+                    shadow::check_message(&member_name(at), message)?;
+                }
             }
             Output::Persist { mark, write } => {
                 members[at].promises.record_write(write);
@@ -227,6 +230,10 @@ impl Oracle {
     ) -> Result<usize, Violation> {
         archive.restore(committed, &mut self.committed_history)
     }
+}
+
+fn is_learner(at: usize, life: &Process) -> bool {
+    life.node.view().cluster.members.get(&member_id(at)).is_some_and(|it| it.learner)
 }
 
 #[cfg(test)]
