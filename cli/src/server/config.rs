@@ -8,7 +8,7 @@ use super::gates::FeatureGates;
 use super::log::logs;
 use super::remarks::{WATCH_PROGRESS_MIN, remarks};
 use super::settings::Settings;
-use super::tls;
+use super::{shadow, tls};
 use keel_core::NodeId;
 use keel_core::limits::LEADER_PRIORITY_MAX;
 use keel_core::members::Cluster;
@@ -96,7 +96,8 @@ pub fn config(settings: &Settings) -> Result<Config, ExitError> {
         way_back: rollback(settings)?,
         stay_resident: settings.parsed(flag!("memory-mlock"))?,
         checks: CorruptionChecks {
-            at_start: gates.on("InitialCorruptCheck"),
+            // It makes each voter hash its database, and would end a shadow that has something to report.
+            at_start: gates.on("InitialCorruptCheck") && !shadow::is_on(settings),
             every: settings.duration(flag!("corrupt-check-time"))?,
             compactions: between_compaction_checks(settings, &gates)?,
         },

@@ -22,6 +22,7 @@ mod remarks;
 mod restart;
 mod runtime;
 mod settings;
+mod shadow;
 mod tls;
 mod values;
 
@@ -75,8 +76,9 @@ fn run() -> Result<(), ExitError> {
 fn serve(settings: Settings) -> Result<(), ExitError> {
     keel_storage::tuning::try_calls();
     // Errors are reported before discovery waits for other members, which then count on this one.
-    let (runtime, config) =
-        prepared(&settings).inspect_err(|error| ending::log_refusal(&settings, error))?;
+    let (runtime, config) = shadow::check(&settings)
+        .and_then(|()| prepared(&settings))
+        .inspect_err(|error| ending::log_refusal(&settings, error))?;
     let logger = keel_process::open_logger(&config.log)?;
     ending::log_panics(logger.clone());
     serve_logged(settings, runtime, config, &logger)
@@ -97,7 +99,11 @@ fn serve_logged(
     let program = OwnProgram::find();
     let pages = StartupThread::start(&config, logger)?;
     autopilot::complete(&settings, &mut config, logger)?;
-    if let Some(settings) = discovery::discovered(settings)? {
+    let with_members = match shadow::is_on(&settings) {
+        true => Some(shadow::begin(settings, &config, &pages.startup(), logger)?),
+        false => discovery::discovered(settings)?,
+    };
+    if let Some(settings) = with_members {
         let logged = config.remarks;
         (_, config) = prepared(&settings)?;
         config.remarks.retain(|line| !logged.contains(line));

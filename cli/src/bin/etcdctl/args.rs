@@ -19,6 +19,7 @@ use super::member::MemberCommand;
 use super::mirror::Mirror;
 use super::put_back::PutBack;
 use super::role::Role;
+use super::shadow::ShadowCommand;
 use super::snapshot::SnapshotCommand;
 use super::top::Top;
 use super::txn::Txn;
@@ -93,6 +94,11 @@ pub(crate) enum CtlCommand {
     Autopilot {
         #[command(subcommand)]
         command: AutopilotCommand,
+    },
+    /// Shows the report of a shadow: keel on trial in an etcd cluster
+    Shadow {
+        #[command(subcommand)]
+        command: ShadowCommand,
     },
     /// Transfers the leadership to another member
     MoveLeader {

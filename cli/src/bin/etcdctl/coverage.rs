@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 
 /// Commands without an output in each format, and the reason.
-const EXCEPTIONS: [Exception; 6] = [
+const EXCEPTIONS: [Exception; 7] = [
     Exception {
         command: "autopilot",
         enough: 0,
@@ -34,6 +34,11 @@ const EXCEPTIONS: [Exception; 6] = [
         command: "completion",
         enough: 0,
         reason: "a script in the words of the library that parses; bash runs it above",
+    },
+    Exception {
+        command: "shadow",
+        enough: 0,
+        reason: "it needs a cluster of etcd, which `tests/parity/peers/shadow.rs` has",
     },
     Exception {
         command: "top",

@@ -37,6 +37,7 @@ mod password;
 mod put_back;
 mod role;
 mod session;
+mod shadow;
 mod snapshot;
 mod split_line;
 mod top;
@@ -56,6 +57,7 @@ use keel_tools::listing::JsonBytes;
 use keel_tools::{command_line, stdout};
 use keel_wire::messages::{API_VERSION, VERSION};
 use output::Output;
+use shadow::ShadowCommand;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -129,6 +131,9 @@ async fn run(args: CtlArgs) -> Result<(), ExitError> {
         CtlCommand::Member { command } => member::run(&client, output, command).await,
         CtlCommand::Autopilot { command } => {
             autopilot::run(&client, &global, output, command).await
+        }
+        CtlCommand::Shadow { command: ShadowCommand::Status } => {
+            shadow::status(&client, format).await
         }
         CtlCommand::MoveLeader { words } => member::move_leader(&client, output, &words).await,
         CtlCommand::Downgrade { command } => downgrade::run(&client, output, command).await,

@@ -28,6 +28,7 @@ mod questions;
 mod refusal_probe;
 mod replay;
 mod rollback;
+mod shadow;
 mod snapshot;
 mod spans;
 mod takeover;
@@ -63,6 +64,9 @@ impl Pair {
             start("keel", &keel, dir.path(), &PATIENT),
             start("etcd", &peers.etcd, dir.path(), &PATIENT)
         );
+        for server in [&ours, &theirs] {
+            pages::wait_for_versions(server.endpoint()).await;
+        }
         Pair { ours, theirs, _dir: dir }
     }
 }

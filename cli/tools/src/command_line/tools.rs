@@ -7,6 +7,7 @@ pub fn etcdctl_commands() -> Vec<&'static str> {
         "autopilot quarantine delete",
         "autopilot quarantine list",
         "autopilot quarantine restore",
+        "shadow status",
     ];
     let mut all = [&ETCDCTL[..], &added].concat();
     all.sort_unstable();

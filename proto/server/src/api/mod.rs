@@ -26,6 +26,8 @@ mod pages;
 mod pieces;
 mod range_stream;
 mod redirect;
+#[doc(hidden)]
+pub mod shadow;
 mod size_limits;
 mod slow_requests;
 mod span_attributes;
@@ -71,6 +73,7 @@ use keel_wire::messages::wire::{etcdserverpb as pb, tree};
 use open_streams::OpenStreams;
 use pieces::LargeResponse;
 use redirect::CallHead;
+use shadow::Shadow;
 use size_limits::{SizeLimit, SizeLimitLog};
 use std::num::NonZeroUsize;
 use std::pin::Pin;
@@ -153,6 +156,7 @@ pub(crate) struct ServiceContext {
     size_limit_log: Arc<SizeLimitLog>,
     /// What the autopilot shows, if there is one.
     autopilot: Option<AutopilotStatus>,
+    shadow: Option<Shadow>,
 }
 
 impl Services {
@@ -176,6 +180,7 @@ impl Services {
             redirection: Arc::default(),
             size_limit_log: Arc::default(),
             autopilot: None,
+            shadow: None,
         })
     }
 
@@ -192,6 +197,11 @@ impl Services {
     /// The same services, which also show what an autopilot does.
     pub(crate) fn with_autopilot(&self, autopilot: Option<AutopilotStatus>) -> Services {
         Services::of(ServiceContext { autopilot, ..ServiceContext::clone(&self.context) })
+    }
+
+    /// The same services, which refuse all calls until a shadow is promoted.
+    pub(crate) fn with_shadow(&self, shadow: Option<Shadow>) -> Services {
+        Services::of(ServiceContext { shadow, ..ServiceContext::clone(&self.context) })
     }
 
     pub(crate) fn admission(&self) -> &Admission {
@@ -239,6 +249,10 @@ impl Services {
     pub fn look_for_leader(&self) {
         let context = &self.context;
         context.open_streams.record_leader_check(context.reaches_leader());
+    }
+
+    pub(crate) fn hub(&self) -> &HubHandle {
+        &self.context.hub
     }
 
     /// Does what is due for admission, and keeps the shard's hub from holding an old state.
@@ -467,7 +481,9 @@ impl ServiceContext {
     /// etcd's checks before any method, in its order. `unary` is `None` for an unknown one.
     fn check_call<B>(&self, request: &Request<B>, unary: Option<bool>) -> Result<(), Status> {
         let headers = request.headers();
-        if self.handle.is_learner() && !serves_as_learner(request.uri().path()) {
+        if self.shadow().is_some()
+            || self.handle.is_learner() && !serves_as_learner(request.uri().path())
+        {
             return Err(refusal::BadRequest::NotForLearners.into());
         }
         let version = headers.get(redirect::CLIENT_VERSION).map(HeaderValue::to_str).transpose();

@@ -1,5 +1,6 @@
 //! etcd's HTTP pages.
 
+use super::shadow::Shadow;
 use super::{Access, ServiceContext, VERSION, debug_vars, page_response, paths};
 use crate::telemetry::autopilot::AutopilotStatus;
 use crate::telemetry::health;
@@ -8,6 +9,7 @@ use http::{Method, Request, Response, StatusCode};
 use keel_core::command::{AlarmKind, Keys, Range};
 use keel_core::{HealthCause, NodeId};
 use keel_wire::messages::autopilot::STATUS_PATH;
+use keel_wire::messages::shadow::REPORT_PATH;
 use percent_encoding::percent_decode_str;
 use tonic::body::Body;
 
@@ -149,9 +151,12 @@ impl ServiceContext {
         if let Some(refusal) = access.reject_unknown_host(request) {
             return refusal;
         }
-        let mut response = match *request.method() {
+        let mut response = match (request.method(), self.shadow()) {
             // A browser's CORS preflight.
-            Method::OPTIONS => Response::new(Body::empty()),
+            (&Method::OPTIONS, _) => Response::new(Body::empty()),
+            (&Method::GET, Some(shadow)) if request.uri().path() == REPORT_PATH => {
+                page_response(StatusCode::OK, JSON, shadow.json(self.handle.is_auth_enabled()))
+            }
             _ => self.page_without_access_check(request).await,
         };
         access.set_cors_headers(request.headers(), response.headers_mut());
@@ -223,6 +228,9 @@ impl ServiceContext {
             }
         }
         let serializable = query.is_serializable();
+        if !serializable && self.shadow().is_some() {
+            return Some(String::from("SHADOW"));
+        }
         if !serializable && self.handle.status().leader == NodeId::NONE && !self.handle.is_damaged()
         {
             return Some(String::from("RAFT NO LEADER"));
@@ -317,6 +325,7 @@ impl ServiceContext {
         self.metrics.exposition(&view, &status, self.info.quota_bytes)
             + &health::exposition(self.handle.health())
             + &autopilot
+            + &self.shadow().map(Shadow::exposition).unwrap_or_default()
     }
 }
 

@@ -5,6 +5,7 @@ pub mod audit;
 pub mod autopilot;
 pub(crate) mod health;
 pub mod metrics;
+pub(crate) mod shadow;
 pub mod spans;
 pub mod timing;
 pub mod top;

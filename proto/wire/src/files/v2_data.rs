@@ -33,7 +33,13 @@ impl<Child> V2Node<Child> {
 /// The path of a key, user or role in a `.snap` file. One that cannot be parsed has none for etcd either.
 #[must_use]
 pub fn in_snap_file(file: Bytes) -> Option<String> {
-    let snapshot = raftpb::Snapshot::decode(snappb::Snapshot::decode(file).ok()?.data?).ok()?;
+    in_snapshot(raftpb::Snapshot::decode(snappb::Snapshot::decode(file).ok()?.data?).ok()?)
+}
+
+/// The same in a snapshot that a leader sends.
+#[doc(hidden)]
+#[must_use]
+pub fn in_snapshot(snapshot: raftpb::Snapshot) -> Option<String> {
     let V2Tree { root } = serde_json::from_slice(&snapshot.data?).ok()?;
     let mut second_level = root.children().flat_map(|(top, node)| {
         node.children().map(move |(name, node)| (format!("/{top}/{name}"), node))

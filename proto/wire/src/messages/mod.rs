@@ -13,6 +13,8 @@ pub mod members;
 pub mod pb;
 pub mod raft;
 pub mod refusal;
+#[doc(hidden)]
+pub mod shadow;
 pub mod txn;
 pub mod urls;
 pub mod v2_store;

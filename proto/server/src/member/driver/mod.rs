@@ -13,6 +13,7 @@ pub(super) mod reception;
 pub(super) mod recorder;
 mod requests;
 mod scrub;
+mod shadow;
 mod shutdown;
 mod snapshots;
 mod spill;
@@ -30,6 +31,7 @@ use super::monitor::health_log::HealthLog;
 use super::monitor::notes::Notes;
 use super::runtime::{DeadlineTimer, ServerRuntime, loop_budget};
 use crate::DriverCall;
+use crate::api::shadow::Shadow;
 use crate::peer::{Channel, PeerInput};
 use deferred::DeferredInputs;
 use files::FileEvent;
@@ -70,6 +72,8 @@ pub(super) struct Driver<H> {
     notes: Notes,
     health_log: HealthLog,
     shutdown: Shutdown,
+    /// The link to the trial, while the member is a shadow.
+    shadow: Option<Shadow>,
 }
 
 /// The event with which the loop continues.
@@ -115,6 +119,7 @@ impl<H: Host> Driver<H> {
             notes,
             health_log,
             shutdown,
+            shadow: None,
         }
     }
 
@@ -300,6 +305,9 @@ impl<H: Host> Driver<H> {
 
     /// Passes one event from a peer to the node.
     fn step_peer_input(&mut self, now: Instant, peer_input: PeerInput) -> Result<(), Failure> {
+        if self.is_taken_by_shadow(&peer_input) {
+            return Ok(());
+        }
         self.notes.on_peer_input(&peer_input);
         self.publisher.prepare();
         let input = match peer_input {
@@ -446,6 +454,7 @@ impl<H: Host> Driver<H> {
             }
         }
         self.links.drop_removed_peers();
+        self.follow_promotion();
         let status = self.node.status();
         self.notes.update_status(status);
         if let Some(turn) = self.files.archive_turn() {

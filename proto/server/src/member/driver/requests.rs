@@ -6,6 +6,7 @@ use super::write_gate::{Pipeline, WriteGate};
 use crate::{DriverCall, PendingRequests};
 use keel_core::{Instant, Refusal, Reply, Ticket};
 use keel_host::Time;
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,11 +29,12 @@ impl ServiceRequests {
     pub(in crate::member) fn new(
         ordinary: mpsc::Receiver<DriverCall>,
         priority: mpsc::Receiver<DriverCall>,
+        election: Duration,
     ) -> ServiceRequests {
         ServiceRequests {
             ordinary,
             priority,
-            writes: WriteGate::default(),
+            writes: WriteGate::new(election),
             pending: PendingRequests::new(),
         }
     }

@@ -41,14 +41,25 @@ impl Pipeline {
 }
 
 /// The writes that wait.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct WriteGate {
     queue: FairQueue<(ClientWrite, Instant)>,
     places: BTreeMap<Ticket, Place>,
     next_expiry: Instant,
+    timeout: Duration,
 }
 
 impl WriteGate {
+    /// A write may wait for etcd's request timeout. With less, it would be refused where etcd serves it.
+    pub(super) fn new(election: Duration) -> WriteGate {
+        WriteGate {
+            queue: FairQueue::default(),
+            places: BTreeMap::new(),
+            next_expiry: Instant::default(),
+            timeout: REQUEST_TIMEOUT_BASE + election * 2,
+        }
+    }
+
     /// Returns a call that need not wait.
     pub(super) fn admit(
         &mut self,
@@ -67,7 +78,10 @@ impl WriteGate {
             DriverCall::CallerGone(ticket) => {
                 self.places.remove(&ticket).and_then(|place| self.queue.remove(place));
             }
-            DriverCall::FailPending => *self = WriteGate::default(),
+            DriverCall::FailPending => {
+                self.queue = FairQueue::default();
+                self.places.clear();
+            }
             _ => {}
         }
         Some(call)
@@ -94,10 +108,8 @@ impl WriteGate {
     pub(super) fn expire(&mut self, now: Instant) -> Option<Instant> {
         if now >= self.next_expiry && !self.queue.is_empty() {
             self.next_expiry = now.after(EXPIRY_INTERVAL);
-            let late = self
-                .queue
-                .iter()
-                .filter(|(_, (_, since))| now.since(*since) >= REQUEST_TIMEOUT_BASE);
+            let late =
+                self.queue.iter().filter(|(_, (_, since))| now.since(*since) >= self.timeout);
             for place in late.map(|(place, _)| place).collect::<Vec<_>>() {
                 let (write, _) = self.queue.remove(place).expect("it was found above");
                 self.places.remove(&write.proposal.ticket);
@@ -121,11 +133,12 @@ mod tests {
     use tokio::sync::oneshot;
 
     const MB: usize = 1 << 20;
+    const ELECTION: Duration = Duration::from_secs(3);
     const FULL: Pipeline = Pipeline { in_flight: PROPOSED_BYTES, allowance: PROPOSED_BYTES };
 
     /// A gate with writes of these sizes, each of a connection of its own and with its number as ticket.
     fn waiting(sizes: &[usize]) -> (WriteGate, Vec<oneshot::Receiver<Result<Reply, Refusal>>>) {
-        let (admission, mut gate) = (Admission::new(MB, None), WriteGate::default());
+        let (admission, mut gate) = (Admission::new(MB, None), WriteGate::new(ELECTION));
         let write = |(size, nth): (&usize, u64)| {
             let (command, bytes) = (Arc::new(Command::Put(Put::default())), vec![0; *size].into());
             let proposal = Proposal { bytes, ticket: Ticket(nth), command, by: None };
@@ -172,8 +185,8 @@ mod tests {
     fn a_write_is_never_proposed_after_its_caller_has_gone_or_was_refused() {
         let (mut gate, mut replies) = waiting(&[100, 100]);
         gate.admit(Instant(0), DriverCall::CallerGone(Ticket(0)), FULL);
-        assert!(gate.expire(Instant(0).after(Duration::from_secs(4))).is_some());
-        assert_eq!(gate.expire(Instant(0).after(REQUEST_TIMEOUT_BASE)), None);
+        assert!(gate.expire(Instant(0).after(Duration::from_secs(10))).is_some());
+        assert_eq!(gate.expire(Instant(0).after(Duration::from_secs(11))), None);
         assert_eq!(replies[1].try_recv(), Ok(Err(Refusal::TooManyRequests)));
         assert_eq!(passing(&mut gate, Pipeline { in_flight: 0, ..FULL }), [0; 0]);
     }

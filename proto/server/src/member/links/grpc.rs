@@ -14,7 +14,8 @@ use tonic::codegen::Service;
 
 /// A connection for generated clients, one clone for each.
 #[derive(Clone)]
-pub(crate) struct GrpcConnection(SendRequest<Body>);
+#[doc(hidden)]
+pub struct GrpcConnection(SendRequest<Body>);
 
 impl GrpcConnection {
     /// Connects to a client URL.
@@ -22,7 +23,7 @@ impl GrpcConnection {
     /// # Errors
     ///
     /// The server cannot be reached, or the TLS handshake has failed.
-    pub(crate) async fn open<H: Host>(host: &H, url: &str) -> io::Result<GrpcConnection> {
+    pub async fn open<H: Host>(host: &H, url: &str) -> io::Result<GrpcConnection> {
         let (stream, _) = connect_to_url(host, url, Some(HTTP2)).await?;
         let (sender, connection) =
             handshake(Spawner(host.clone()), stream).await.map_err(io::Error::other)?;

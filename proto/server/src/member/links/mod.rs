@@ -26,7 +26,8 @@ mod routes;
 mod snapshot;
 mod stream_reader;
 
-pub(super) use grpc::GrpcConnection;
+#[doc(hidden)]
+pub use grpc::GrpcConnection;
 pub(super) use leader_requests::route_leader_calls;
 pub use leader_requests::serve_leader_calls;
 pub(super) use reader_shards::ReaderQueue;

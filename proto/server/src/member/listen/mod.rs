@@ -8,4 +8,5 @@ mod listener;
 pub mod peers;
 mod read_batch;
 mod remote_service;
+mod shadow_port;
 pub(super) mod shard;

@@ -6,6 +6,7 @@
 
 use super::http_server::{HttpServer, serve};
 use super::remote_service::RemoteService;
+use super::shadow_port;
 use crate::member::autopilot::{Exchange, PeerHost};
 use crate::member::config::{Config, LISTEN_PEER, Limits, Listen};
 use crate::member::links::member_list::{MEMBERS_PATH, log_state, write_log_state};
@@ -135,7 +136,7 @@ impl PeerServices {
         let date = Box::new(move || format_timestamp(time.unix()));
         let answers =
             peer::PeerServer::new(me, services, introduced, inputs, date).reporting(version);
-        BoxedService::new(move |request| {
+        let service = BoxedService::new(move |request| {
             let log = (request.uri().path() == MEMBERS_PATH).then(|| log_state(&handle));
             let answers = answers.clone();
             async move {
@@ -145,7 +146,8 @@ impl PeerServices {
                 }
                 response
             }
-        })
+        });
+        shadow_port::guard(service, services.context(), host.time().clone())
     }
 }
 

@@ -134,7 +134,9 @@ impl<R: ServerRuntime> Shard<R> {
                 logger.clone(),
             ))
         });
-        if !is_ready(&handle, self.gate.as_ref(), &time, &stop).await {
+        // A shadow is never listed, and its report is needed most while it cannot follow.
+        let is_shadow = services.context().shadow().is_some();
+        if !is_shadow && !is_ready(&handle, self.gate.as_ref(), &time, &stop).await {
             return Ok(());
         }
         match (number, &self.handover) {
@@ -265,7 +267,9 @@ fn new_hub_runner(limits: &Limits, seed: u64, handle: &Handle, services: &Servic
         seed,
         ..watch::HubConfig::default()
     };
-    HubRunner::new(config, handle.clone()).with_metrics(services.metrics())
+    HubRunner::new(config, handle.clone())
+        .with_metrics(services.metrics())
+        .with_route_of(services.hub())
 }
 
 /// What the first shard does when the member begins to stop.

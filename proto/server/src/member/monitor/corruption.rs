@@ -44,7 +44,10 @@ impl Corruption {
         services: &Services,
         pilot: Option<&Pilot>,
     ) {
-        self.host.spawn(self.clone().check_divergence(services.clone()));
+        // It may make each voter hash its database. A shadow has cheaper comparisons.
+        if services.context().shadow().is_none() {
+            self.host.spawn(self.clone().check_divergence(services.clone()));
+        }
         let CorruptionChecks { every, compactions, .. } = config.checks;
         if !every.is_zero() {
             self.host.spawn(self.clone().check_periodically(services.clone(), every));

@@ -1,6 +1,7 @@
 //! The parts that a server has once: recovery, the node in its driver, and the handle to both.
 
 use super::actions::{self, InitialState};
+use crate::api::shadow::Shadow;
 use crate::member::archive::{ArchiveEnd, ArchiveParts, ArchiveTurn};
 use crate::member::autopilot::{PeerHost, Pilot};
 use crate::member::config::{AutopilotConfig, COMPACT_AT_QUOTA, CompactionPace, Config};
@@ -69,6 +70,7 @@ impl Engine {
         hubs: Vec<HubHandle>,
         stop: Stop,
         recorder: OpenRecorder<'_>,
+        shadow: Option<Shadow>,
     ) -> Result<(Engine, PeerServices, Driver<H>), Failure> {
         let time = host.time().clone();
         let (timing, slow) = Timing::new(move || time.now(), config.limits.slow);
@@ -97,6 +99,7 @@ impl Engine {
             .with_leader_priority(config.leader_priority())
             .compacting_at_quota(compacts_at_quota)
             .with_expired_revision(starts.as_ref().and_then(StartTimes::expired_revision))
+            .shadowing(shadow.is_some())
             .spilling();
         let mut node =
             RecordedNode::with_resources(mine.clone(), boot, seed, now, resources, recorder);
@@ -185,11 +188,12 @@ impl Engine {
             config,
             node,
             files,
-            (ServiceRequests::new(inbox, ahead), publisher),
+            (ServiceRequests::new(inbox, ahead, mine.election), publisher),
             (links, news),
             (notes, HealthLog::new(logger.clone(), mine.election)),
             Shutdown::new(config, finish.clone(), stop, Ticket(handle.next_id())),
-        );
+        )
+        .with_shadow(shadow);
         let introduced = introduced.members.into_keys().collect();
         let peers = PeerServices {
             me,

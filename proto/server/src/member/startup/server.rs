@@ -94,6 +94,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
         HubHandle::for_shards(config.shards, seed).into_iter().unzip();
     let peer_host = PeerHost::new(host.clone());
     let mut pilot = Pilot::new(config, &peer_host.erased(), seed, &logger);
+    let shadow = handover.as_ref().and_then(|handover| handover.startup.shadow());
     let engine = Engine::make(
         config,
         (peer_host.clone(), pilot.as_mut()),
@@ -104,6 +105,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
         hubs.clone(),
         stop.clone(),
         recorder,
+        shadow.clone(),
     );
     let (engine, peers, driver) = engine.await?;
     let Engine { handle, info, finish, collector, archive } = engine;
@@ -118,8 +120,10 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
             .with_admission(admission.clone())
             .with_redirection(Arc::clone(&redirection))
             .with_autopilot(config.autopilot.as_ref().map(|it| it.status.clone()))
+            .with_shadow(shadow.clone())
     };
     let first = services(hubs[0].clone());
+    shadow.iter().for_each(|shadow| shadow.start(&first));
     let checks = Corruption {
         host: AnyHost::of(host.clone()),
         me: peers.me.clone(),

@@ -1,0 +1,180 @@
+//! Adds a shadow to its cluster, after checking that this does no harm.
+
+use super::voters::{RESPONSE_MAX, TIMEOUT, Voter, Voters};
+use keel_core::members::minor;
+use keel_core::startup::same_urls;
+use keel_host::tls::go_error_text;
+use keel_host::{Logger, http1};
+use keel_runtime_tokio::ClientHost;
+use keel_server::Config;
+use keel_tools::exit::ExitError;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::urls::split_host_port;
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+use tonic::Status;
+
+/// What an operator has to know beforehand.
+pub(super) const NOTICE: &str = "A shadow takes a learner slot, by default the only one: until it is removed or \
+                                 promoted, `member add --learner` and `kubeadm join --control-plane` fail";
+
+/// etcd refuses a new member until the voters have been connected for five seconds.
+const ADD_ATTEMPTS: u32 = 30;
+const ADD_PAUSE: Duration = Duration::from_millis(500);
+
+/// A cluster that a shadow may join.
+pub(super) struct Enrollment<'a> {
+    voter: Voter<'a>,
+    members: Vec<pb::Member>,
+}
+
+/// Checks the cluster, and changes nothing. An earlier start that `has_tried` may have added the learner.
+pub(super) async fn check<'a>(
+    voters: &'a Voters,
+    config: &Config,
+    has_tried: bool,
+    logger: &Logger,
+) -> Result<Enrollment<'a>, ExitError> {
+    let first = &voters.addresses[0];
+    let voter = voters.connect(first).await.map_err(failed(&first.url()))?;
+    let list = voter.member_list(pb::MemberListRequest { linearizable: true }).await;
+    let pb::MemberListResponse { header, members } = list.map_err(failed(&voter.url))?;
+    let mut named = Vec::new();
+    for address in &voters.addresses {
+        let voter = voters.connect(address).await.map_err(failed(&address.url()))?;
+        named.push(check_voter(&voter, header.unwrap_or_default().cluster_id).await?);
+    }
+    check_place(&members, config, has_tried)?;
+    // Any of them may come to send a snapshot.
+    if let Some(it) = members.iter().find(|it| !it.is_learner && !named.contains(&it.id)) {
+        let line = format!("--shadow-of must name every voter: add a client URL of {:?}", it.name);
+        return Err(ExitError::new(line));
+    }
+    check_peer_urls(&members, config, &voter.url).await?;
+    logger.warn(NOTICE, &[]);
+    Ok(Enrollment { voter, members })
+}
+
+/// Returns its member id.
+async fn check_voter(voter: &Voter<'_>, cluster: u64) -> Result<u64, String> {
+    let url = &voter.url;
+    let status = voter.status_in(cluster).await.map_err(failed(url))?;
+    if !matches!(minor(&status.version), Some((3, 5..=7))) {
+        return Err(format!("{url} runs etcd {}: a shadow needs 3.5 to 3.7", status.version));
+    }
+    if let Some(error) = status.errors.first() {
+        return Err(format!("{url} reports {error:?}: resolve that before you add a shadow"));
+    }
+    voter.check_room(&status).await?;
+    Ok(status.header.unwrap_or_default().member_id)
+}
+
+fn check_place(members: &[pb::Member], config: &Config, has_tried: bool) -> Result<(), String> {
+    let learners = members.iter().filter(|it| it.is_learner).count();
+    match members.iter().find(|it| is_me(it, config)) {
+        Some(it) if !it.is_learner || !it.name.is_empty() => Err(format!(
+            "member {:x} has this peer URL: give the shadow its own --initial-advertise-peer-urls",
+            it.id
+        )),
+        Some(it) if !has_tried => Err(format!(
+            "a learner has this peer URL: if it is an earlier shadow, run `etcdctl member remove {:x}`",
+            it.id
+        )),
+        None if learners >= config.node.learners_max => Err(String::from(
+            "the cluster has no free learner slot: promote or remove a learner, or give the shadow \
+             the voters' --max-learners",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// A voter that dials the shadow's URL and reaches a voter is refused there, takes itself for removed, and exits.
+async fn check_peer_urls(members: &[pb::Member], config: &Config, via: &str) -> Result<(), String> {
+    let host = ClientHost::new(config.tls.to_peers.clone());
+    let ask = async |url| http1::get(&host, url, "/version", RESPONSE_MAX, TIMEOUT).await.map(drop);
+    let voters = || members.iter().filter(|it| !it.is_learner);
+    let is_one_host =
+        is_local(via) && voters().flat_map(|it| &it.peer_ur_ls).all(|it| is_local(it));
+    for url in &config.advertise_peer_urls {
+        if is_local(url) && !is_one_host || ask(url).await.is_ok() {
+            return Err(format!(
+                "{url} would not lead the voters to this shadow: set --initial-advertise-peer-urls \
+                 to this host's address and a free port"
+            ));
+        }
+    }
+    for voter in voters() {
+        let mut answer = Err(io::ErrorKind::NotFound.into());
+        for url in &voter.peer_ur_ls {
+            answer = answer.or(ask(url).await);
+        }
+        answer.map_err(|error| {
+            format!(
+                "cannot reach the voter at {}: {}; check that it runs, and the shadow's --peer-* flags",
+                voter.peer_ur_ls.join(","),
+                go_error_text(&error)
+            )
+        })?;
+    }
+    Ok(())
+}
+
+/// Whether a URL means the host of whoever dials it.
+fn is_local(url: &str) -> bool {
+    let (host, _) = split_host_port(url);
+    host.eq_ignore_ascii_case("localhost")
+        || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified())
+}
+
+impl Enrollment<'_> {
+    /// Adds the learner unless it is listed. Returns the members as `--initial-cluster`.
+    pub(super) async fn add(
+        mut self,
+        config: &Config,
+        logger: &Logger,
+    ) -> Result<String, ExitError> {
+        if !self.members.iter().any(|it| is_me(it, config)) {
+            self.members = self.add_learner(config).await.map_err(failed(&self.voter.url))?;
+        }
+        let mut entries = Vec::new();
+        for member in &self.members {
+            // The names of the others may be missing, or equal to this one's.
+            let mut name = format!("{:x}", member.id);
+            if is_me(member, config) {
+                let command = format!("etcdctl member remove {name}");
+                logger.warn("added a shadow to the cluster", &[("to-remove-it", command.into())]);
+                name.clone_from(&config.node.name);
+            }
+            entries.extend(member.peer_ur_ls.iter().map(|url| format!("{name}={url}")));
+        }
+        Ok(entries.join(","))
+    }
+
+    async fn add_learner(&self, config: &Config) -> Result<Vec<pb::Member>, Status> {
+        let peer_ur_ls = config.advertise_peer_urls.clone();
+        let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
+        for _ in 1..ADD_ATTEMPTS {
+            match self.voter.member_add(request.clone()).await {
+                Err(status) if status.message() == "etcdserver: unhealthy cluster" => {}
+                added => return Ok(added?.members),
+            }
+            tokio::time::sleep(ADD_PAUSE).await;
+        }
+        Ok(self.voter.member_add(request).await?.members)
+    }
+}
+
+fn is_me(member: &pb::Member, config: &Config) -> bool {
+    same_urls(&member.peer_ur_ls, &config.advertise_peer_urls)
+}
+
+fn failed(url: &str) -> impl Fn(Status) -> String {
+    move |status| {
+        format!(
+            "--shadow-of: {url}: {}; check the voter, and that --shadow-cert or \
+             --shadow-password-file gives root's access to it",
+            status.message()
+        )
+    }
+}

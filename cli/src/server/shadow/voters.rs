@@ -1,0 +1,191 @@
+//! The shadow as a client of the voters that `--shadow-of` names.
+
+use crate::server::settings::Settings;
+use hyper::Uri;
+use keel_host::http1;
+use keel_host::text::without_marks;
+use keel_host::tls::go_error_text;
+use keel_runtime_tokio::ClientHost;
+use keel_server::links::GrpcConnection;
+use keel_tools::connection::{Address, TlsFlags, TlsSettings};
+use keel_tools::exit::ExitError;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::urls::origin;
+use pb::auth_client::AuthClient;
+use pb::cluster_client::ClusterClient;
+use pb::kv_client::KvClient;
+use pb::maintenance_client::MaintenanceClient;
+use std::cell::RefCell;
+use std::fs::File;
+use std::io::Read;
+use std::time::Duration;
+use tokio::time::timeout;
+use tonic::metadata::MetadataMap;
+use tonic::{Code, Extensions, Request, Response, Status};
+
+/// The timeout of a connection, and of a request.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+/// The largest response, in bytes.
+pub(super) const RESPONSE_MAX: usize = 128 << 20;
+/// The leader's database grows while it sends a snapshot, so only this much of its quota may be in use.
+const QUOTA_PERCENT_MAX: i64 = 80;
+/// More than a password takes in any encoding. The path may name a device by mistake.
+const PASSWORD_FILE_MAX: u64 = 1024;
+
+pub(super) struct Voters {
+    pub(super) addresses: Vec<Address>,
+    login: Option<pb::AuthenticateRequest>,
+    /// The metadata from the last login. All connections share it, since a login is a write to the log.
+    credentials: RefCell<Option<MetadataMap>>,
+}
+
+impl Voters {
+    pub(super) fn of(settings: &Settings) -> Result<Voters, ExitError> {
+        let tls = TlsSettings::of(TlsFlags {
+            cert: Some(settings.text(flag!("shadow-cert"))),
+            key: Some(settings.text(flag!("shadow-key"))),
+            cacert: Some(settings.text(flag!("shadow-cacert"))),
+            plain: true,
+            blind: false,
+            domain: None,
+        })?;
+        let endpoints = settings.text(flag!("shadow-of")).split(',').map(str::trim);
+        let addresses = endpoints.filter(|it| !it.is_empty()).map(|it| tls.address(it));
+        let addresses = addresses.collect::<Result<Vec<_>, _>>()?;
+        if addresses.is_empty() {
+            return Err(settings.invalid(flag!("shadow-of"), "it names no client URL"));
+        }
+        Ok(Voters { addresses, login: login(settings)?, credentials: RefCell::default() })
+    }
+
+    pub(super) async fn connect(&self, address: &Address) -> Result<Voter<'_>, Status> {
+        let (host, url) = (ClientHost::new(address.tls.clone()), address.url());
+        let opened = timeout(TIMEOUT, GrpcConnection::open(&host, &url)).await;
+        let opened = opened.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let grpc = opened.map_err(|error| Status::unavailable(go_error_text(&error)))?;
+        let origin = origin(&url).parse().map_err(|_| Status::unavailable("invalid URL"))?;
+        Ok(Voter { voters: self, host, grpc, origin, url })
+    }
+}
+
+fn login(settings: &Settings) -> Result<Option<pb::AuthenticateRequest>, ExitError> {
+    let path = settings.text(flag!("shadow-password-file"));
+    if path.is_empty() {
+        return Ok(None);
+    }
+    let mut content = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(PASSWORD_FILE_MAX).read_to_end(&mut content))
+        .map_err(|error| format!("--shadow-password-file: {path:?}: {error}"))?;
+    let password =
+        String::from_utf8_lossy(&without_marks(&content)).trim_end_matches(['\r', '\n']).to_owned();
+    Ok(Some(pb::AuthenticateRequest { name: settings.text(flag!("shadow-user")).into(), password }))
+}
+
+/// A connection to one voter, with every call that a shadow makes.
+pub(super) struct Voter<'a> {
+    voters: &'a Voters,
+    host: ClientHost,
+    grpc: GrpcConnection,
+    origin: Uri,
+    pub(super) url: String,
+}
+
+macro_rules! calls {
+    ($($client:ident::$method:ident($request:ident) -> $response:ident;)+) => {
+        $(pub(super) async fn $method(&self, request: pb::$request) -> Result<pb::$response, Status> {
+            let mut client = $client::with_origin(self.grpc.clone(), self.origin.clone())
+                .max_decoding_message_size(RESPONSE_MAX);
+            let request = Request::from_parts(self.credentials().await?, Extensions::new(), request);
+            in_time(client.$method(request)).await.inspect_err(|status| self.on_refusal(status))
+        })+
+    };
+}
+
+impl Voter<'_> {
+    calls! {
+        ClusterClient::member_add(MemberAddRequest) -> MemberAddResponse;
+        ClusterClient::member_list(MemberListRequest) -> MemberListResponse;
+        KvClient::range(RangeRequest) -> RangeResponse;
+        MaintenanceClient::hash_kv(HashKvRequest) -> HashKvResponse;
+        MaintenanceClient::status(StatusRequest) -> StatusResponse;
+    }
+
+    /// Its status, if it belongs to this cluster.
+    pub(super) async fn status_in(&self, cluster: u64) -> Result<pb::StatusResponse, Status> {
+        let status = self.status(pb::StatusRequest {}).await?;
+        match status.header.unwrap_or_default().cluster_id == cluster {
+            true => Ok(status),
+            false => Err(Status::failed_precondition("it belongs to another cluster")),
+        }
+    }
+
+    /// Checks that it can send a snapshot without reaching its quota.
+    pub(super) async fn check_room(&self, status: &pb::StatusResponse) -> Result<(), String> {
+        let quota = quota(&self.metrics().await).unwrap_or(status.db_size_quota);
+        if quota > 0 && status.db_size_in_use > quota / 100 * QUOTA_PERCENT_MAX {
+            return Err(format!(
+                "{} uses over {QUOTA_PERCENT_MAX}% of its quota, and would grow while it sends a \
+                 snapshot: compact, or raise the quota",
+                self.url
+            ));
+        }
+        Ok(())
+    }
+
+    /// The text of its `/metrics`; empty if they have a port of their own.
+    pub(super) async fn metrics(&self) -> String {
+        let page = http1::get(&self.host, &self.url, "/metrics", RESPONSE_MAX, TIMEOUT).await;
+        String::from_utf8_lossy(&page.unwrap_or_default().1).into_owned()
+    }
+
+    async fn credentials(&self) -> Result<MetadataMap, Status> {
+        let known = self.voters.credentials.borrow().clone();
+        let (None, Some(login)) = (&known, &self.voters.login) else {
+            return Ok(known.unwrap_or_default());
+        };
+        let mut auth = AuthClient::with_origin(self.grpc.clone(), self.origin.clone());
+        let mut metadata = MetadataMap::new();
+        match in_time(auth.authenticate(login.clone())).await {
+            Ok(response) => {
+                let token =
+                    response.token.parse().map_err(|_| Status::internal("invalid token"))?;
+                metadata.insert("token", token);
+            }
+            // Authentication is not enabled.
+            Err(status) if status.code() == Code::FailedPrecondition => {}
+            Err(status) => return Err(status),
+        }
+        self.voters.credentials.replace(Some(metadata.clone()));
+        Ok(metadata)
+    }
+
+    /// Forgets a token that is missing or outdated. Some of etcd's services give these errors no code.
+    fn on_refusal(&self, status: &Status) {
+        if matches!(status.code(), Code::Unauthenticated | Code::InvalidArgument)
+            || status.message().starts_with("auth: ")
+        {
+            self.voters.credentials.take();
+        }
+    }
+}
+
+async fn in_time<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Status> {
+    let response = timeout(TIMEOUT, call).await;
+    Ok(response.map_err(|_| Status::deadline_exceeded("it does not answer"))??.into_inner())
+}
+
+pub(super) fn leads(status: &pb::StatusResponse) -> bool {
+    status.leader == status.header.unwrap_or_default().member_id
+}
+
+/// The value of a metric without labels.
+pub(super) fn metric(page: &str, name: &str) -> Option<u64> {
+    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
+    Some(value.parse::<f64>().ok()? as u64)
+}
+
+/// A member's quota by its metrics, if it has one. The status of etcd 3.5 lacks it.
+pub(super) fn quota(metrics: &str) -> Option<i64> {
+    metric(metrics, "etcd_server_quota_backend_bytes").map(u64::cast_signed).filter(|it| *it > 0)
+}
