@@ -7,7 +7,7 @@ import re
 import shlex
 import shutil
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from fnmatch import fnmatch
 from pathlib import Path
 
@@ -15,8 +15,10 @@ import clients
 import distances
 import endurance
 import install
+import reads
 import report
 import runs
+import shadow
 import sites
 from cluster import Server
 from faults import Fault
@@ -67,16 +69,26 @@ def plan_endurance(options: argparse.Namespace) -> Iterator[runs.Experiment]:
     yield endurance.Experiment(install.go(options.cache, "control_plane"), options.seconds, options.rate)
 
 
+def plan_reads(options: argparse.Namespace) -> Iterator[runs.Experiment]:
+    (program,) = install.apiserver(options.cache)
+    for size in options.members:
+        yield reads.Experiment(program, size, options.seconds, options.rate)
+
+
+def plan_shadow(options: argparse.Namespace) -> Iterator[runs.Experiment]:
+    yield shadow.Experiment(install.apiserver(options.cache)[0], options.keel, options.seconds)
+
+
 def parser() -> argparse.ArgumentParser:
     top = argparse.ArgumentParser(prog="testbed", description=__doc__)
     commands = top.add_subparsers(required=True)
 
-    def command(name: str, summary: str | None, seconds: int) -> argparse.ArgumentParser:
+    def command(name: str, summary: str | None, seconds: int, least: int = clients.SILENCE) -> argparse.ArgumentParser:
         new = commands.add_parser(name, help=summary, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
         kept = install.ROOT / "target/tmp/testbed"
         new.add_argument("--server", type=parse_server, action="append", required=True, metavar="'LABEL=PROGRAM FLAGS'")
         new.add_argument("--jobs", type=int, default=1, help="runs side by side")
-        new.add_argument("--seconds", type=parse_seconds, default=seconds, help="length of the fault or load")
+        new.add_argument("--seconds", type=seconds_above(least), default=seconds, help="length of the fault or load")
         new.add_argument("--cache", type=absolute, default=kept, help="folder for the clients")
         new.add_argument("--logs", type=absolute, default=kept / "logs", help="folder for each run's logs")
         return new
@@ -103,6 +115,15 @@ def parser() -> argparse.ArgumentParser:
     it = command("endurance", endurance.__doc__, seconds=3600)
     it.set_defaults(plan=plan_endurance)
     it.add_argument("--rate", type=int, default=100, help="updates per second")
+
+    it = command("reads", reads.__doc__, seconds=4, least=1)
+    it.set_defaults(plan=plan_reads)
+    it.add_argument("--members", type=numbers, default="1,3", help="sizes of the clusters")
+    it.add_argument("--rate", type=int, default=200, help="other writes per second")
+
+    it = command("shadow", shadow.__doc__, seconds=20)
+    it.set_defaults(plan=plan_shadow)
+    it.add_argument("--keel", type=absolute, required=True, help="the shadow's program, with etcdctl beside it")
     return top
 
 
@@ -127,10 +148,13 @@ def parse_server(text: str) -> Server:
     return Server(label, [os.path.abspath(program), *words[1:]])
 
 
-def parse_seconds(text: str) -> float:
-    if float(text) <= clients.SILENCE:
-        raise argparse.ArgumentTypeError(f"a measurement needs more than {clients.SILENCE} s")
-    return float(text)
+def seconds_above(minimum: int) -> Callable[[str], float]:
+    def seconds(text: str) -> float:
+        if float(text) <= minimum:
+            raise argparse.ArgumentTypeError(f"a measurement needs more than {minimum} s")
+        return float(text)
+
+    return seconds
 
 
 def numbers(text: str) -> list[int]:
