@@ -187,7 +187,9 @@ fn number(text: &str) -> Option<i128> {
 
 /// Decodes base64 as Go does: line ends are ignored, and padding is complete or absent.
 fn bytes(text: &str) -> Result<Vec<u8>, base64::DecodeError> {
-    let alphabet = if text.contains(['-', '_']) { alphabet::URL_SAFE } else { alphabet::STANDARD };
+    // A search by characters would take longer than the decoding.
+    let has_either = |one, other| memchr::memchr2(one, other, text.as_bytes()).is_some();
+    let alphabet = if has_either(b'-', b'_') { alphabet::URL_SAFE } else { alphabet::STANDARD };
     let padding = match text.len() % 4 {
         0 => DecodePaddingMode::RequireCanonical,
         _ => DecodePaddingMode::RequireNone,
@@ -196,7 +198,7 @@ fn bytes(text: &str) -> Result<Vec<u8>, base64::DecodeError> {
         .with_decode_allow_trailing_bits(true)
         .with_decode_padding_mode(padding);
     let engine = GeneralPurpose::new(&alphabet, config);
-    if text.contains(['\r', '\n']) {
+    if has_either(b'\r', b'\n') {
         return engine.decode(text.replace(['\r', '\n'], ""));
     }
     engine.decode(text)
