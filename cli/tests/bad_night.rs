@@ -1,11 +1,11 @@
 //! `usage` and `top` in the situations for which one opens them: a full store, and no quorum.
 
-use keel_testing::calls::{call, put_request};
+use keel_testing::calls::{call_within, put_request};
 use keel_testing::cluster::Cluster;
 use keel_testing::files::temp_dir;
 use keel_testing::server::Server;
 use keel_testing::tool::etcdctl;
-use keel_testing::wait::{such_that, until};
+use keel_testing::wait::{TIMEOUT, such_that, until};
 use keel_testing::{block_on, ours};
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ fn usage_names_what_has_filled_a_store_and_its_cure_works() {
     let server = Server::start_with(&ours(), &["--quota-backend-bytes=1000000"]);
     let endpoint = server.endpoint();
     let put = put_request("/app/state", &"v".repeat(50_000));
-    block_on(async { while call(endpoint, &put).await.is_ok() {} });
+    block_on(async { while call_within(TIMEOUT, endpoint, &put).await.is_ok() {} });
     let usage = report(endpoint, "usage");
     assert_eq!(usage["alarms"], json!(["NOSPACE"]), "{usage}");
     assert!(usage["groups"][0]["percent"].as_f64() > Some(80.0), "{usage}");

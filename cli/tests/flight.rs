@@ -319,7 +319,7 @@ fn what_cannot_be_recorded_is_reported_at_the_start() {
     assert_contains(&line, "--recorder-dir: cannot make /dev/null/x");
 }
 
-/// A machine whose clock goes back by a second once a file exists.
+/// A machine whose clock goes back once a file exists, by more than a starved server may pause.
 const BACK: &str = r"
 #define _GNU_SOURCE
 #include <sys/syscall.h>
@@ -328,7 +328,7 @@ const BACK: &str = r"
 
 int clock_gettime(clockid_t clock, struct timespec *now) {
     int result = syscall(SYS_clock_gettime, clock, now);
-    if (clock == CLOCK_MONOTONIC && access(FROM, F_OK) == 0) now->tv_sec -= 1;
+    if (clock == CLOCK_MONOTONIC && access(FROM, F_OK) == 0) now->tv_sec -= 20;
     return result;
 }
 ";

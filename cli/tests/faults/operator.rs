@@ -127,8 +127,7 @@ fn a_member_goes_on_from_as_many_snapshots_as_it_was_told_to_keep() {
             if rescued {
                 server.respawn().ready_blocking();
                 assert_eq!(count(&addr).await, 4);
-                let log = server.log();
-                assert_contains(&log, "the newest snapshot is damaged");
+                server.wait_for_log_blocking("the newest snapshot is damaged");
             } else {
                 let free = "127.0.0.1:0";
                 let line = refused(&server.data_dir(), free, free, &flags);
@@ -300,9 +299,9 @@ fn the_log_tells_who_was_not_let_in() {
     ctl.ok("auth enable");
     ctl.fails("--user root:wrong get a");
     ctl.fails("--auth-jwt-token strange get a");
+    server.wait_for_log_blocking(r#""msg":"invalid password","user-name":"root""#);
+    server.wait_for_log_blocking(r#""msg":"invalid auth token""#);
     let log = server.log();
-    assert_contains(&log, r#""msg":"invalid password","user-name":"root""#);
-    assert_contains(&log, r#""msg":"invalid auth token""#);
     assert!(!log.contains("strange"), "it may still be good elsewhere: {log}");
 }
 

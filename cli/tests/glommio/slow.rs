@@ -3,7 +3,7 @@
 use crate::flags;
 use keel_testing::calls::{ask, get_request, put_request};
 use keel_testing::disks::{DiskLayer, freezable_disk};
-use keel_testing::server::{Server, alone};
+use keel_testing::server::{LONG_TIMEOUTS, Server, alone};
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::time::{Duration, Instant};
@@ -18,7 +18,8 @@ fn a_commit_that_waits_for_the_disk_stops_nobody_else() {
     let Some(flags) = flags() else { return };
     let Some(disk) = freezable_disk() else { return };
     block_on(async {
-        let server = Server::launch(alone(&ours(), &disk.path(), flags)).await;
+        let launch = alone(&ours(), &disk.path(), flags).with_flags(&[LONG_TIMEOUTS]);
+        let server = Server::launch(launch).await;
         let write = async |value: &str| ask(server.endpoint(), &put_request("key", value)).await;
         write("before").await;
         // After a panic it must be dropped first: a server cannot die while it waits for the disk.

@@ -1,9 +1,9 @@
 //! `etcd gateway start`.
 
+use keel_testing::ours;
 use keel_testing::proxy::Proxy;
 use keel_testing::server::Server;
 use keel_testing::tool::etcdctl;
-use keel_testing::{assert_contains, ours};
 
 #[test]
 fn a_connection_goes_to_whoever_is_there() {
@@ -19,7 +19,7 @@ fn a_connection_goes_to_whoever_is_there() {
 
     one.kill();
     assert_eq!([who(), who(), who()], ["two\n", "two\n", "two\n"]);
-    assert_contains(&gateway.log(), "deactivated endpoint");
+    gateway.wait_for_log("deactivated endpoint");
 
     one.respawn().ready_blocking();
     gateway.wait_for_log("\"msg\":\"activated\"");

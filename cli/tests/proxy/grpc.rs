@@ -111,7 +111,8 @@ fn proxies_with_a_prefix_are_the_members() {
     both.sort();
     one.wait_for_log("registered session with lease");
     two.wait_for_log("registered session with lease");
-    assert_eq!(listed(), both);
+    // On a busy machine a lease may expire, and its proxy then registers again.
+    until_blocking("both are listed", || such_that(listed(), |urls| *urls == both));
     drop(two);
     until_blocking("only the running proxy is listed", || {
         such_that(listed(), |urls| *urls == [one.endpoint.as_str()])

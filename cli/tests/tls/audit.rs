@@ -1,13 +1,13 @@
 //! The audit log: which call gives which line, where it came from, and what is never written.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use keel_testing::calls::{call, put_request, retry, txn_request};
+use keel_testing::calls::{call_within, put_request, retry, txn_request};
 use keel_testing::certificates::Authority;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::{Server, free_addr};
 use keel_testing::tool::{Tool, etcdctl};
-use keel_testing::wait::{such_that, until_blocking};
+use keel_testing::wait::{TIMEOUT, such_that, until_blocking};
 use keel_testing::{assert_contains, block_on, ours, runtimes, skipped, strs};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs::{self, File};
@@ -41,7 +41,7 @@ impl Audited {
         let last = format!("last-{}", self.read);
         let delete = pb::DeleteRangeRequest { key: last.clone().into(), ..Default::default() };
         // It may be refused, which has a line, too.
-        let deleted = call(self.server.endpoint(), &delete);
+        let deleted = call_within(TIMEOUT, self.server.endpoint(), &delete);
         drop(block_on(deleted));
         let text = until_blocking(&format!("the audit log has a line for {last}"), || {
             such_that(files::read_to_string(&self.log), |text| text.contains(&last))
@@ -193,7 +193,7 @@ fn a_put_has_the_same_line_over_grpc_and_as_json() {
     let mut revision = 1;
     for (key, value, lease, expected) in cases {
         let put = pb::PutRequest { lease, ..put_request(key, value) };
-        drop(block_on(call(&endpoint, &put)));
+        drop(block_on(call_within(TIMEOUT, &endpoint, &put)));
         let [key, value] = [key, value].map(|text| BASE64_STANDARD.encode(text));
         let body = format!(r#"{{"key": "{key}", "value": "{value}", "lease": {lease}}}"#);
         post_put(&endpoint, &body);
@@ -347,6 +347,7 @@ fn a_reader_that_does_not_read_delays_no_client() {
             put_long_keys(server.endpoint()).await;
         }
     });
+    server.wait_for_log_blocking("the audit log loses lines");
     assert_eq!(server.log().matches("the audit log loses lines").count(), 1);
     // The next reader gets a report of the loss.
     let mut lines = BufReader::new(reader).lines().map(|line| line.expect("the audit log is text"));

@@ -6,6 +6,7 @@ use keel_testing::files::temp_dir;
 use keel_testing::http::{http_exchange, http_get, https_exchange};
 use keel_testing::server::free_addr;
 use keel_testing::tool::{Tool, etcdctl};
+use keel_testing::wait::{such_that, until_blocking};
 use keel_testing::{assert_contains, in_parallel, runtimes, strs};
 use std::net::TcpStream;
 
@@ -26,9 +27,8 @@ fn a_client_trusts_whom_its_authority_signed() {
             .expect_err("a server of another authority is refused");
         assert_contains(&why, "certificate signed by unknown authority");
         assert!(why.ends_with("Error: context deadline exceeded\n"), "{why}");
-        let log = secured.server.log();
-        assert_contains(&log, "rejected connection on client endpoint");
-        assert_contains(&log, "serving client traffic securely");
+        secured.server.wait_for_log_blocking("rejected connection on client endpoint");
+        secured.server.wait_for_log_blocking("serving client traffic securely");
         try_other_schemes(&secured, &authority);
         // The plaintext port works as before.
         assert_eq!(secured.server.ctl().ok("get a"), "a\nb\n");
@@ -37,8 +37,11 @@ fn a_client_trusts_whom_its_authority_signed() {
 
 fn try_other_schemes(secured: &Secured, authority: &Authority) {
     // A client without the scheme gets a hint.
-    let why = etcdctl(&secured.secure).fails("--command-timeout=1s get a");
-    assert_contains(&why, &format!("use https://{}", secured.secure));
+    let hint = format!("use https://{}", secured.secure);
+    until_blocking("a client gets the hint", || {
+        let why = etcdctl(&secured.secure).fails("--command-timeout=1s get a");
+        such_that(why, |why| why.contains(&hint))
+    });
     // Another spelling is accepted, and with a misspelt scheme nothing is sent.
     let ctl = etcdctl(&format!("HTTPS://{}", secured.secure));
     assert_eq!(ctl.ok(&["--cacert", &authority.file(), "get", "a"]), "a\nb\n");
@@ -93,7 +96,7 @@ fn each_refusal_has_its_reason(
     ];
     for (pair, expected) in table {
         put(pair).expect_err(expected);
-        assert_contains(&secured.server.log(), expected);
+        secured.server.wait_for_log_blocking(expected);
     }
     let why = secured
         .put(&["--cacert", &authority.file()])
@@ -112,8 +115,7 @@ fn a_client_that_is_trusted_signs_nobody() {
         Secured::signed_by(&authority, &[&format!("--trusted-ca-file={}", pinned.file())]);
     assert_eq!(secured.put_as(&authority, &[pinned.file(), pinned.key()]), Ok(()));
     secured.put_as(&authority, &forged).expect_err("a forged certificate is refused");
-    let log = secured.server.log();
-    assert_contains(&log, "certificate signed by unknown authority");
+    secured.server.wait_for_log_blocking("certificate signed by unknown authority");
 }
 
 /// A server that asks clients for certificates, after these commands of etcdctl without one.
@@ -239,10 +241,11 @@ fn who_reads_metrics_is_where_its_certificate_says() {
         let [cert, key] = &elsewhere;
         let shown = ["--cacert", &authority.file(), "--cert", cert, "--key", key];
         assert_eq!(secured.put(&shown), Ok(()), "clients may be anywhere");
-        etcdctl(&format!("https://{metrics}")).args(&shown).run("--command-timeout=1s get a");
-        let log = secured.server.log();
+        let _reader = etcdctl(&format!("https://{metrics}"))
+            .args(&shown)
+            .spawn("--dial-timeout=60s --command-timeout=60s get a");
         let refused = "\"ip-addresses\":[\"192.0.2.1\"],\"dns-names\":[],\"error\":\"x509: certificate is \
                        valid for 192.0.2.1, not 127.0.0.1\"";
-        assert_contains(&log, refused);
+        secured.server.wait_for_log_blocking(refused);
     }
 }

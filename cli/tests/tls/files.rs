@@ -5,6 +5,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use keel_testing::certificates::Authority;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::tool::Tool;
+use keel_testing::wait::until_blocking;
 use keel_testing::{assert_contains, in_parallel, runtimes};
 use std::fs;
 
@@ -63,9 +64,12 @@ fn files_that_are_half_replaced_leave_the_last_usable_ones_in_force() {
 }
 
 fn assert_warns_once(secured: &Secured, why: &str) {
+    let is_warning = |line: &str| line.contains("failed to reload TLS files") && line.contains(why);
+    until_blocking(&format!("it warns of {why:?}"), || {
+        secured.server.log().lines().any(is_warning)
+    });
     let log = secured.server.log();
-    let warnings = log.lines().filter(|line| line.contains("failed to reload TLS files"));
-    assert_eq!(warnings.filter(|line| line.contains(why)).count(), 1, "{why}: {log}");
+    assert_eq!(log.lines().filter(|line| is_warning(line)).count(), 1, "{why}: {log}");
 }
 
 fn halve(path: &str) {

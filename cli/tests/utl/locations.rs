@@ -144,8 +144,9 @@ fn a_store_that_fails_ends_the_command_with_its_reason() {
     // Side by side, since each waits between its retries.
     in_parallel(&cases, |&(respond, why)| {
         let store = MockStore::start(respond);
-        let output =
-            server.ctl().env_clear().envs(&store.variables()).run("snapshot save s3://b/a.db");
+        let timeout = if respond("").is_none() { "1s" } else { "1 min" };
+        let ctl = server.ctl().env_clear().envs(&store.variables()).env("AWS_TIMEOUT", timeout);
+        let output = ctl.run("snapshot save s3://b/a.db");
         let error = error(&output);
         assert!(error.starts_with("Error: s3://b/a.db: ") && error.ends_with(why), "{error}");
         assert!(output.stdout.is_empty(), "nothing was saved");

@@ -49,13 +49,12 @@ impl MockStore {
         MockStore { address, requests }
     }
 
-    pub(crate) fn variables(&self) -> [(&'static str, String); 5] {
+    pub(crate) fn variables(&self) -> [(&'static str, String); 4] {
         [
             ("AWS_ENDPOINT", format!("http://{}", self.address)),
             ("AWS_ALLOW_HTTP", String::from("true")),
             ("AWS_ACCESS_KEY_ID", String::from("any")),
             ("AWS_SECRET_ACCESS_KEY", String::from("any")),
-            ("AWS_TIMEOUT", String::from("200ms")),
         ]
     }
 }

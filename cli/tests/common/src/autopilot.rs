@@ -228,7 +228,7 @@ impl Writer {
             if call(&addr, &put).await.is_ok() {
                 self.acknowledged.borrow_mut().insert(key);
             }
-            tokio::time::sleep(Duration::from_millis(30)).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 

@@ -5,9 +5,10 @@ use crate::installed::installed;
 use crate::server::free_addr;
 use crate::skipped;
 use crate::tool::{RunningTool, Tool};
-use crate::wait::until_blocking;
+use crate::wait::within_blocking;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 /// The account, and its key in base 64.
 const ACCOUNT: &str = "keel";
@@ -21,6 +22,9 @@ const CREATE: &str = "PUT /keel/backups?restype=container HTTP/1.1\r\n\
     x-ms-version: 2021-08-06\r\n\
     Authorization: SharedKey keel:oO2ynRdNwqfXEXlYZwLSz8xn6QhBRH25xTz93uHQU90=\r\n\r\n";
 
+/// Node loads thousands of modules first, which can take over a minute on a busy machine.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+
 /// A running emulator with the empty container `backups`. Killed when dropped.
 pub struct Azurite {
     process: RunningTool,
@@ -32,10 +36,11 @@ impl Azurite {
     pub fn start() -> Option<Azurite> {
         let script = install().map_err(skipped).ok()?;
         let mut emulator = Azurite::spawn(&script);
-        until_blocking("Azurite creates a container", || {
+        let started = within_blocking(START_TIMEOUT, || {
             emulator.process.assert_runs();
             emulator.has_container()
         });
+        started.expect("Azurite creates a container");
         Some(emulator)
     }
 

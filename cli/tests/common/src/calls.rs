@@ -14,6 +14,10 @@ pub use keel_load::rpc::Rpc;
 /// Timeout of one attempt: a call that was forwarded to a dead leader never gets a response.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Timeout of an attempt that is repeated. It outlasts a member's default request timeout: a write that is only slow
+/// would be applied twice, and its repetitions would slow the member further.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// A future whose code is compiled here, and not again in each test program.
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
@@ -43,7 +47,7 @@ pub async fn ask<R: Rpc>(addr: &str, request: &R) -> R::Response {
 
 /// Repeats a call until it succeeds.
 pub async fn retry<R: Rpc>(addr: &str, request: &R) -> R::Response {
-    decode::<R>(repeat(CALL_TIMEOUT, addr, R::PATH, &request.encode_to_vec()).await)
+    decode::<R>(repeat(RETRY_TIMEOUT, addr, R::PATH, &request.encode_to_vec()).await)
 }
 
 fn repeat<'a>(

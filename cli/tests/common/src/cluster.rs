@@ -13,6 +13,9 @@ use std::time::Duration;
 /// How long the other members have to be connected before a membership change, in etcd and in keel.
 pub const CONNECTED: Duration = Duration::from_secs(5);
 
+/// The flag for a test whose leader has to stay. By default, a sync or a pause of a second replaces it.
+pub const STABLE_LEADER: &str = "--election-timeout=5000";
+
 /// How a member joins.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum JoinAs {

@@ -61,13 +61,16 @@ impl ChecksummedDisk {
 
     /// Changes a byte on the device, in every block that contains `bytes`.
     pub fn damage(&self, bytes: &[u8]) {
+        const BLOCK: usize = 4096;
         assert!(run("umount", &[], &[&self.path()]), "no process uses it");
         let image = files::read(self.image());
         let device = File::options().write(true).open(self.image()).expect("it can be written");
-        let found = image.windows(bytes.len()).enumerate().filter(|(_, window)| *window == bytes);
+        // Nearly all blocks are empty, and a search byte by byte is slow.
+        let used = image.chunks(BLOCK).enumerate().filter(|(_, block)| *block != [0; BLOCK]);
+        let offsets = used.flat_map(|(nth, _)| nth * BLOCK..(nth + 1) * BLOCK);
         let mut blocks = 0;
-        for (at, window) in found {
-            device.write_all_at(&[window[0] ^ 1], at as u64).expect("it can be written");
+        for at in offsets.filter(|at| image[*at..].starts_with(bytes)) {
+            device.write_all_at(&[image[at] ^ 1], at as u64).expect("it can be written");
             blocks += 1;
         }
         assert!(blocks > 0, "they are on the device");

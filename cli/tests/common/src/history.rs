@@ -88,14 +88,18 @@ impl History {
         keel_core::Instant(0).after(self.zero.elapsed())
     }
 
-    /// Waits for a number of further responses.
+    /// Waits for a number of further responses. The timeout is for each few of them, so it demands no throughput.
     pub async fn wait_for_more(&self, responses: usize) {
-        let wanted = self.operations.borrow().successes() + responses;
-        until(&format!("clients get {responses} more responses"), async || {
-            self.hurry_until.set(Some(Instant::now() + HURRY));
-            self.operations.borrow().successes() >= wanted
-        })
-        .await;
+        let successes = || self.operations.borrow().successes();
+        let wanted = successes() + responses;
+        while successes() < wanted {
+            let next = wanted.min(successes() + 50);
+            until(&format!("clients get {} more responses", next - successes()), async || {
+                self.hurry_until.set(Some(Instant::now() + HURRY));
+                successes() >= next
+            })
+            .await;
+        }
     }
 
     /// Lets time pass in which nothing happens to the cluster. Clients are back at full speed on return.

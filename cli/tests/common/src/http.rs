@@ -5,7 +5,7 @@ use crate::wait::TIMEOUT;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-use std::io::{Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
@@ -17,12 +17,27 @@ pub fn http_get(endpoint: &str, path: &str) -> Option<String> {
 
 /// All that a server sends in response to a request's bytes.
 pub fn http_exchange(endpoint: &str, request: &str) -> Option<String> {
+    io::read_to_string(send(endpoint, request)?).ok()
+}
+
+/// Like [`http_exchange`], but it returns as soon as the body has its announced length.
+pub fn http_response(endpoint: &str, request: &str) -> Option<String> {
+    let (mut stream, mut head) = (BufReader::new(send(endpoint, request)?), String::new());
+    while !head.ends_with("\r\n\r\n") {
+        stream.read_line(&mut head).ok().filter(|read| *read > 0)?;
+    }
+    let len = head
+        .lines()
+        .find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length: ")?.parse().ok());
+    let body = io::read_to_string(stream.take(len.unwrap_or(u64::MAX))).ok()?;
+    Some(format!("{head}{body}"))
+}
+
+fn send(endpoint: &str, request: &str) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(endpoint).ok()?;
     stream.set_read_timeout(Some(TIMEOUT)).ok()?;
     stream.write_all(request.as_bytes()).ok()?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).ok()?;
-    Some(response)
+    Some(stream)
 }
 
 /// All that a server sends over TLS in response to a request's bytes.

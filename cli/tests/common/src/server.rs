@@ -14,6 +14,10 @@ use tempfile::TempDir;
 pub use keel_load::child::Signal;
 pub use keel_load::process::Launch;
 
+/// The flag for a lone member under heavy load: its requests time out after 25 s, not after 7 s. Its leases last at
+/// least 15 s.
+pub const LONG_TIMEOUTS: &str = "--election-timeout=10000";
+
 /// How many lines of each log a failed test shows.
 const LINES_SHOWN: usize = 25;
 
@@ -240,7 +244,7 @@ impl Server {
         etcdutl(&self.launch.dir)
     }
 
-    /// What its newest process has logged.
+    /// What its newest process has logged. A thread of its own writes the lines, so the last ones may be missing.
     pub fn log(&self) -> String {
         self.newest.last_words()
     }
@@ -249,6 +253,14 @@ impl Server {
     pub async fn wait_for_log(&self, text: &str) {
         until(&format!("{} logs {text:?}", self.launch.name), async || self.log().contains(text))
             .await;
+    }
+
+    /// Like [`wait_for_log`](Server::wait_for_log), but blocks the thread.
+    #[track_caller]
+    pub fn wait_for_log_blocking(&self, text: &str) {
+        until_blocking(&format!("{} logs {text:?}", self.launch.name), || {
+            self.log().contains(text)
+        });
     }
 
     /// The head and body of one of its pages.

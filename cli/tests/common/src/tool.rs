@@ -12,6 +12,30 @@ use std::process::{ChildStdin, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 use tempfile::NamedTempFile;
 
+/// The commands of etcdctl that give up after 5 s, or after 2 s without a login.
+const SHORT_COMMANDS: [&str; 11] = [
+    "auth",
+    "compact",
+    "compaction",
+    "defrag",
+    "del",
+    "get",
+    "lease",
+    "put",
+    "role",
+    "txn",
+    "user",
+];
+
+/// The flags that give a short command of etcdctl time on a busy machine. Its own flags follow, and override them.
+///
+/// They stay below the 30 s after which a stalled reader is reset, so a command that waits for that still fails.
+pub(crate) fn longer_timeouts(words: &[impl AsRef<OsStr>]) -> &'static [&'static str] {
+    let is_short =
+        words.iter().any(|word| SHORT_COMMANDS.iter().any(|name| word.as_ref() == *name));
+    if is_short { &["--dial-timeout=20s", "--command-timeout=20s"] } else { &[] }
+}
+
 /// keel's etcdctl for these endpoints.
 pub fn etcdctl(endpoints: &str) -> Tool {
     Tool::ours("etcdctl").endpoints(endpoints)
@@ -147,7 +171,14 @@ impl Tool {
     /// Runs a command that must succeed. Returns its standard output.
     #[track_caller]
     pub fn ok(&self, words: &(impl Words + ?Sized)) -> String {
-        self.run(words).ok()
+        self.clone().args(words).with_longer_timeouts().run("").ok()
+    }
+
+    fn with_longer_timeouts(mut self) -> Tool {
+        if self.program.ends_with("etcdctl") {
+            self.args = [longer_timeouts(&self.args).to_args(), self.args].concat();
+        }
+        self
     }
 
     /// Runs a command that must fail. Returns its standard error.

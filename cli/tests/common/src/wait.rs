@@ -2,12 +2,15 @@
 
 use keel_load::deadline::Deadline;
 use std::fmt::{Debug, Display};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Timeout for everything that is not measured.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between two checks of a condition.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The longest [`rest_after`] a check.
+const REST_MAX: Duration = Duration::from_millis(200);
 
 /// What a poll returns. `true`, `Some` and `Ok` end the wait.
 pub trait Observation {
@@ -68,10 +71,13 @@ pub async fn within<O: Observation>(
 ) -> Result<O::Value, String> {
     let deadline = Deadline::new(timeout, POLL_INTERVAL);
     loop {
+        let begun = Instant::now();
         let seen = poll().await.into_result();
+        let rest = rest_after(begun.elapsed());
         if seen.is_ok() || !deadline.tick().await {
             return seen;
         }
+        tokio::time::sleep(rest).await;
     }
 }
 
@@ -82,11 +88,20 @@ pub fn within_blocking<O: Observation>(
 ) -> Result<O::Value, String> {
     let deadline = Deadline::new(timeout, POLL_INTERVAL);
     loop {
+        let begun = Instant::now();
         let seen = poll().into_result();
+        let rest = rest_after(begun.elapsed());
         if seen.is_ok() || !deadline.tick_blocking() {
             return seen;
         }
+        std::thread::sleep(rest);
     }
+}
+
+/// The extra pause after a check. One that runs a program or reads all metrics would otherwise take a core from the
+/// members for which it waits.
+fn rest_after(check: Duration) -> Duration {
+    (check * 4).min(REST_MAX)
 }
 
 #[track_caller]

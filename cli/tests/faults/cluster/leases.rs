@@ -2,7 +2,7 @@
 
 use keel_http2::STREAM_WINDOW;
 use keel_testing::calls::{ask, put, retry};
-use keel_testing::cluster::{Cluster, with_cluster};
+use keel_testing::cluster::{Cluster, STABLE_LEADER, with_cluster};
 use keel_testing::files::temp_dir;
 use keel_testing::open_calls::channel;
 use keel_testing::ours;
@@ -18,21 +18,21 @@ const LEASE: i64 = 7;
 /// Interval between two checks of a value in seconds.
 const SECOND: Duration = Duration::from_secs(1);
 
-/// This takes five minutes, until the first checkpoint.
+/// This takes five minutes, until the first checkpoint. An election meanwhile starts them again.
 #[test]
 fn a_new_leader_counts_on_from_the_checkpoint_of_the_old_one() {
-    with_cluster(3, &["--feature-gates=LeaseCheckpoint=true"], async |kept| {
+    with_cluster(3, &["--feature-gates=LeaseCheckpoint=true", STABLE_LEADER], async |kept| {
         let dir = temp_dir();
-        let mut plain = Cluster::start(dir.path(), &vec![ours(); 3], &[]).await;
+        let mut plain = Cluster::start(dir.path(), &vec![ours(); 3], &[STABLE_LEADER]).await;
         for cluster in [&*kept, &plain] {
             let grant = pb::LeaseGrantRequest { ttl: 2 * INTERVAL, id: LEASE };
             let addr = cluster.addr(0);
             retry(addr, &grant).await;
         }
         let (with, without) = tokio::join!(after_the_leader(kept), after_the_leader(&mut plain));
-        // Each new leader adds an election timeout, a second, and on a busy machine there may have
+        // Each new leader adds an election timeout, 5 s, and on a busy machine there may have
         // been several before the one that was killed.
-        let most = INTERVAL + 5;
+        let most = INTERVAL + 5 * 5;
         assert!(with <= most, "{with} seconds are left");
         assert!(without > most, "{without} seconds are left where nothing was written down");
     });

@@ -8,7 +8,7 @@ use keel_testing::disks::small_disk;
 use keel_testing::files::temp_dir;
 use keel_testing::history::History;
 use keel_testing::wait::until;
-use keel_testing::{assert_contains, block_on, large_state, ours};
+use keel_testing::{block_on, large_state, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 
 const CLIENTS: usize = 8;
@@ -38,9 +38,8 @@ fn a_leader_that_dies_is_known_to_be_gone() {
         cluster.members[dead].kill();
         let addr = cluster.addrs()[(dead + 1) % 3].clone();
         put(&addr, "k", "v").await;
-        let log_of = |at: usize| cluster.members[at].log();
-        let others = log_of((dead + 1) % 3) + &log_of((dead + 2) % 3);
-        assert_contains(&others, "the leader's process is gone");
+        cluster.members.remove(dead);
+        cluster.wait_for_log("the leader's process is gone").await;
     });
 }
 
@@ -120,7 +119,7 @@ fn a_large_state_is_sent_and_taken_in_piece_by_piece() {
 fn leases_live_and_end_whoever_is_asked_and_whoever_leads() {
     with_cluster(3, &[], async |cluster| {
         let addrs = cluster.addrs();
-        for (id, ttl) in [(1, 3), (2, 60)] {
+        for (id, ttl) in [(1, 10), (2, 60)] {
             let grant = pb::LeaseGrantRequest { ttl, id };
             retry(&addrs[0], &grant).await;
             let put = pb::PutRequest { lease: id, ..put_request(&format!("/l/{id}"), "v") };

@@ -3,7 +3,7 @@
 use keel_core::NodeId;
 use keel_core::members::Member;
 use keel_testing::calls::{call, get, put, retry, status};
-use keel_testing::cluster::{CONNECTED, JoinAs, with_cluster};
+use keel_testing::cluster::{CONNECTED, JoinAs, STABLE_LEADER, with_cluster};
 use keel_testing::history::History;
 use keel_testing::open_calls::channel;
 use keel_testing::server::{Launch, Server, free_addr};
@@ -70,7 +70,8 @@ fn a_member_whose_disk_is_lost_is_refused_until_it_is_added_anew() {
 /// From a backup, or after a disk lost writes.
 #[test]
 fn a_member_with_an_old_copy_of_its_data_ends_and_says_so() {
-    with_cluster(3, &[], async |cluster| {
+    // Only a leader that stays remembers what the member has acknowledged.
+    with_cluster(3, &[STABLE_LEADER], async |cluster| {
         let mut member = cluster.members.pop().expect("three members");
         member.stop();
         let data = member.data_dir();
@@ -78,6 +79,7 @@ fn a_member_with_an_old_copy_of_its_data_ends_and_says_so() {
         files::copy_dir(&data, &copy);
         member.revive().await;
         cluster.members.push(member);
+        cluster.move_leader(0).await;
         let addr = cluster.addrs()[0].clone();
         for value in ["a", "b", "c"] {
             put(&addr, "k", value).await;

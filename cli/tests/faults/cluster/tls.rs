@@ -4,8 +4,8 @@ use keel_testing::certificates::Authority;
 use keel_testing::cluster::{CONNECTED, JoinAs, with_cluster};
 use keel_testing::files::temp_dir;
 use keel_testing::history::History;
+use keel_testing::ours;
 use keel_testing::server::Server;
-use keel_testing::{assert_contains, ours};
 
 /// Small enough that a new member needs a snapshot.
 const SMALL: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];
@@ -37,11 +37,9 @@ fn members_with_certificates_let_nobody_else_in() {
         launch.extra.push(format!("--peer-client-key-file={}", strange[1]));
         let stranger = Server::spawn(launch);
         history.wait_for_more(200).await;
-        let log = cluster.members[0].log();
-        assert_contains(&log, "rejected connection on peer endpoint");
-        assert_contains(&log, "client certificate authentication failed");
-        let log = stranger.log();
-        assert_contains(&log, "prober detected unhealthy status");
+        cluster.members[0].wait_for_log("rejected connection on peer endpoint").await;
+        cluster.members[0].wait_for_log("client certificate authentication failed").await;
+        stranger.wait_for_log("prober detected unhealthy status").await;
         drop(stranger);
         cluster.members[1].revive().await;
         history.check(cluster.addr(3)).await;

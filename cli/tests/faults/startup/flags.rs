@@ -73,6 +73,8 @@ fn a_member_with_authentication_warns_if_users_can_pass_for_peers() {
         for (flag, warns) in [(shared.as_str(), true), ("--peer-cert-allowed-cn=member", false)] {
             server.launch.add_flags(&[flag]);
             server.restart().await;
+            // Only then is its log complete.
+            server.stop();
             assert_eq!(server.log().contains("reaches the peer port"), warns, "{flag}");
         }
     });

@@ -5,7 +5,7 @@ use keel_core::rng::Rng;
 use keel_testing::calls::{ask, sized_put_request};
 use keel_testing::disks::small_disk;
 use keel_testing::files::{self, temp_dir};
-use keel_testing::server::{Server, Signal};
+use keel_testing::server::{LONG_TIMEOUTS, Server, Signal};
 use keel_testing::{assert_contains, block_on, commit_methods, in_parallel, runtimes};
 use keel_wire::messages::pb::etcdserverpb as pb;
 
@@ -50,7 +50,7 @@ fn a_store_of_40_mb_is_overwritten_on_a_disk_of_80_without_a_refusal() {
     let dir = temp_dir();
     let Some(disk) = small_disk(&dir.path().join("data"), 80 << 20) else { return };
     let logs = format!("--wal-dir={}", dir.path().join("logs").display());
-    let launch = launch(dir.path(), runtimes()[0]).with_flags(&[&logs]);
+    let launch = launch(dir.path(), runtimes()[0]).with_flags(&[logs.as_str(), LONG_TIMEOUTS]);
     block_on(async {
         let mut server = with_a_key(launch.wrapped_in(&disk.enter())).await;
         let mut rng = Rng::new(1);

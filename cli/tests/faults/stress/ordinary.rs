@@ -1,7 +1,7 @@
 //! What etcd serves within 128 MB is served, and at a cap only the largest holder is refused.
 
 use crate::neighbours::{FLAGS, metric, responses, txn};
-use crate::{connect, put_sized, with_flags};
+use crate::{connect, put_sized, with_flags, with_long_timeouts};
 use futures_util::future::join_all;
 use futures_util::{SinkExt, StreamExt};
 use keel_load::http2::{Conn, ConnectionEvent, dial};
@@ -76,7 +76,7 @@ async fn watch_up_to_the_cap(conn: &mut Conn, watches: u32) {
 
 #[test]
 fn a_burst_of_transactions_waits_and_leaves_the_watch_stream_alone() {
-    with_flags(&FLAGS, async |server| {
+    with_long_timeouts(&FLAGS, async |server| {
         let mut conn = connect(server).await;
         let watches = conn.open(&pb::WatchRequest::method());
         let batch =
@@ -94,7 +94,7 @@ fn a_burst_of_transactions_waits_and_leaves_the_watch_stream_alone() {
                 ConnectionEvent::End(_) => answered += 1,
             }
         }
-        assert_eq!(metric(server, "etcd_mvcc_put_total", ""), 40_000);
+        server.wait_for_page("/metrics", "\netcd_mvcc_put_total 40000\n").await;
         assert_eq!(refusals(server), 0);
     });
 }
@@ -156,7 +156,7 @@ async fn websocket_for_put(mut socket: TcpStream) -> WebSocketStream<TcpStream> 
 
 #[test]
 fn json_and_websocket_puts_beyond_the_budget_are_all_served() {
-    with_flags(&["--memory-limit-bytes=67108864"], async |server| {
+    with_long_timeouts(&["--memory-limit-bytes=67108864"], async |server| {
         let request = http_put(600_000);
         let socket =
             async || dial(server.endpoint()).await.expect("the server accepts connections");
@@ -175,7 +175,7 @@ fn json_and_websocket_puts_beyond_the_budget_are_all_served() {
 
 #[test]
 fn a_deletion_is_answered_although_its_response_is_too_large_to_compress() {
-    with_flags(&FLAGS, async |server| {
+    with_long_timeouts(&FLAGS, async |server| {
         for nth in 0..20 {
             put_sized(server, &format!("a/{nth}"), 1_000_000).await;
         }

@@ -3,7 +3,7 @@
 
 use crate::clients::next_lines;
 use crate::with_peers;
-use keel_testing::cluster::Cluster;
+use keel_testing::cluster::{Cluster, STABLE_LEADER};
 use keel_testing::files::temp_dir;
 use keel_testing::tool::{RunningTool, Tool};
 use keel_testing::{assert_contains, ours};
@@ -23,9 +23,10 @@ fn news(watch: &mut RunningTool, last: &[String]) -> Vec<String> {
 fn etcds_client_goes_on_while_members_die() {
     with_peers(async |peers| {
         let dir = temp_dir();
-        let mut cluster = Cluster::start(dir.path(), &vec![ours(); 3], &[]).await;
+        // etcdctl's watch ends after three election timeouts without a leader.
+        let mut cluster = Cluster::start(dir.path(), &vec![ours(); 3], &[STABLE_LEADER]).await;
         let ctl = Tool::new(&peers.etcdctl).endpoints(&cluster.addrs().join(","));
-        let mut watch = ctl.spawn("watch --prefix k");
+        let mut watch = ctl.spawn("watch --prefix k --rev=1");
         // A write may fail while there is no leader, and the client does not retry it: its user does.
         let granted = ctl.retry("lease grant 20");
         let lease =

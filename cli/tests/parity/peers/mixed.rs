@@ -28,7 +28,11 @@ const LEADERLESS: [&str; 6] = [
 ];
 
 pub(crate) async fn cluster(dir: &Path, binaries: &[PathBuf]) -> Cluster {
-    let mut plan = Cluster::plan(dir, binaries, &SMALL);
+    cluster_with(dir, binaries, &[]).await
+}
+
+pub(crate) async fn cluster_with(dir: &Path, binaries: &[PathBuf], flags: &[&str]) -> Cluster {
+    let mut plan = Cluster::plan(dir, binaries, &[&SMALL, flags].concat());
     mix_runtimes(plan.iter_mut().filter(|launch| launch.binary == ours()));
     Cluster::launch(dir, plan).await
 }

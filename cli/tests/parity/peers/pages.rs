@@ -3,9 +3,11 @@
 
 use crate::users::channel;
 use crate::{start, with_pair, with_peers};
+use jiff::Timestamp;
 use keel_testing::files::temp_dir;
-use keel_testing::http::http_exchange;
+use keel_testing::http::{http_exchange, http_response};
 use keel_testing::ours;
+use keel_testing::wait::until;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::pb::grpc::health::v1 as health;
 use std::collections::BTreeSet;
@@ -130,7 +132,12 @@ fn peers_read_what_etcds_pages_tell() {
         for path in ASKED_BY_PEERS {
             for method in ["GET", "POST"] {
                 let [ours, theirs] = both.map(|server| {
-                    let (status, lines) = ask(server.peer(), method, path, "");
+                    let asked = Timestamp::now();
+                    // etcd often closes a peer's connection only at its read timeout, after 5 s.
+                    let answer = http_response(server.peer(), &request(method, path, ""));
+                    let answer =
+                        without_clock(answer.expect("the server responds with text"), asked);
+                    let (status, lines) = comparable(&answer, path);
                     // Only browsers read the other headers.
                     let is_head = |line: &&String| HEADS.iter().any(|head| line.starts_with(head));
                     let body = lines.iter().filter(|line| !is_head(line));
@@ -142,7 +149,19 @@ fn peers_read_what_etcds_pages_tell() {
     });
 }
 
-/// A line without long numbers, which are ids, ports and times.
+/// Removes the time from the response to a probe. It has to be that of the exchange.
+fn without_clock(answer: String, asked: Timestamp) -> String {
+    let Some((before, rest)) = answer.split_once(r#""Now":""#) else { return answer };
+    let (time, after) = rest.split_once('"').expect("the time is a string");
+    let second = time.parse::<Timestamp>().expect("the time is valid").as_second();
+    assert!(
+        (asked.as_second()..=Timestamp::now().as_second()).contains(&second),
+        "{time} in response to a probe at {asked}"
+    );
+    format!(r#"{before}"Now":""{after}"#)
+}
+
+/// A line without long numbers, which are ids and ports.
 fn without_names(line: &str) -> String {
     let words = line.split_inclusive(|c: char| !c.is_ascii_hexdigit());
     let is_name = |word: &str| word.chars().filter(char::is_ascii_digit).count() >= 4;
@@ -157,8 +176,18 @@ fn pages_are_for_known_names_and_origins() {
         let some = ["--host-whitelist=good,a", "--cors=http://b:2,http://a:1"];
         let ours = start("keel", &ours(), dir.path(), &some).await;
         let theirs = start("etcd", &peers.etcd, dir.path(), &some).await;
+        for server in [&ours, &theirs] {
+            wait_for_versions(server.endpoint()).await;
+        }
         compare(ours.endpoint(), theirs.endpoint());
     });
+}
+
+/// A server is healthy a moment before its cluster and its storage have a version.
+pub(crate) async fn wait_for_versions(addr: &str) {
+    let has_both = |line: &String| line.contains(r#""etcdcluster":"3.7.0","storage":"3.7.0""#);
+    let page = || ask(addr, "GET", "/version", "").1;
+    until("the versions are decided", async || page().iter().any(has_both)).await;
 }
 
 fn compare(ours: &str, theirs: &str) {
@@ -177,9 +206,16 @@ pub(crate) fn ask(
     path: &str,
     headers: &str,
 ) -> (String, BTreeSet<String>) {
+    let answer = http_exchange(addr, &request(method, path, headers));
+    comparable(&answer.expect("the server responds with text"), path)
+}
+
+fn request(method: &str, path: &str, headers: &str) -> String {
     let host = if headers.contains("Host:") { "" } else { "Host: good\r\n" };
-    let request = format!("{method} {path} HTTP/1.1\r\n{host}{headers}Connection: close\r\n\r\n");
-    let answer = http_exchange(addr, &request).expect("the server responds with text");
+    format!("{method} {path} HTTP/1.1\r\n{host}{headers}Connection: close\r\n\r\n")
+}
+
+fn comparable(answer: &str, path: &str) -> (String, BTreeSet<String>) {
     let (head, body) = answer.split_once("\r\n\r\n").expect("the response has a head");
     let mut head = head.lines();
     let status = head.next().expect("the response has a status").to_owned();

@@ -1,12 +1,12 @@
 //! Users and roles in a cluster of keel and etcd members: they accept each other's tokens and make
 //! the same decisions, also after a snapshot.
 
-use crate::mixed::cluster;
+use crate::mixed::cluster_with;
 use crate::{with_pair, with_peers};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keel_testing::calls::{get_request, put_request};
-use keel_testing::cluster::Cluster;
+use keel_testing::cluster::{Cluster, STABLE_LEADER};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::server::Server;
 use keel_testing::tool::Tool;
@@ -22,6 +22,8 @@ use std::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
+/// A change of users cannot be repeated, so no election may hide its result.
+const FLAGS: [&str; 2] = [STABLE_LEADER, "--bcrypt-cost=4"];
 /// More entries than the log keeps.
 const MANY: usize = 400;
 /// The id of no member.
@@ -119,7 +121,8 @@ async fn judge_alike(cluster: &Cluster) {
 fn members_of_both_kinds_know_each_others_users() {
     with_peers(async |peers| {
         let dir = temp_dir();
-        let mut cluster = cluster(dir.path(), &[peers.etcd.clone(), ours(), ours()]).await;
+        let binaries = [peers.etcd.clone(), ours(), ours()];
+        let mut cluster = cluster_with(dir.path(), &binaries, &FLAGS).await;
         for (leads, away) in [(1, 0), (0, 2)] {
             cluster.move_leader(leads).await;
             let addr = cluster.addrs()[leads].clone();
@@ -154,7 +157,8 @@ fn promote_at_peer_port(member: &Server, token: &str) -> String {
 fn a_promotion_needs_roots_token_at_every_member_and_port() {
     with_peers(async |peers| {
         let dir = temp_dir();
-        let cluster = cluster(dir.path(), &[peers.etcd.clone(), ours(), ours()]).await;
+        let binaries = [peers.etcd.clone(), ours(), ours()];
+        let cluster = cluster_with(dir.path(), &binaries, &FLAGS).await;
         for leads in [0, 1] {
             cluster.move_leader(leads).await;
             begin(cluster.addr(leads)).await;

@@ -198,7 +198,7 @@ const WIDEST: usize = "make-mirror".len();
 const HELP: [&str; 2] = ["Usage:", "options can be passed to any command"];
 
 /// Commands and flags that only keel's tools have, or only they have everywhere.
-pub(super) const OWN: [&str; 15] = [
+pub(super) const OWN: [&str; 16] = [
     "archive",
     "autopilot",
     "console",
@@ -206,6 +206,7 @@ pub(super) const OWN: [&str; 15] = [
     "ls",
     "put-back",
     "salvage",
+    "shadow",
     "top",
     "usage",
     "--decode",

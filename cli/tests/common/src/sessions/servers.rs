@@ -44,7 +44,10 @@ impl Servers {
         // A server is healthy a moment before its cluster's version is decided, which is the last
         // entry that it adds to its log by itself.
         server.wait_for_version();
-        let other = session.contains("OTHER").then(|| Server::start(etcd));
+        // etcdctl gives a login 2 s.
+        let other = session
+            .contains("OTHER")
+            .then(|| Server::start_with(etcd, &[ELECTION, "--bcrypt-cost=4"]));
         Servers { etcd: etcd.to_path_buf(), server, other, joiner: Joiner::new() }
     }
 
