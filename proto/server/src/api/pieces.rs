@@ -35,8 +35,9 @@ pub(super) const PIECE_BYTES: usize = 32 * 1024;
 /// The size of a piece while its connection is short of memory. Each response that is not read keeps one.
 const SMALL_PIECE_BYTES: usize = 4 * 1024;
 
-/// The pieces that are encoded in one turn.
-const PIECES_PER_TURN: usize = 4;
+/// The pieces that are encoded in one turn, which take about a millisecond with TLS. With fewer, a list crawls beside
+/// many writers. With twice as many, small calls wait noticeably longer beside lists.
+const PIECES_PER_TURN: usize = 16;
 
 /// The same for events in memory, which are only copied. A stream must get its whole window between two
 /// batches of writes, or it falls behind.
