@@ -1,140 +1,134 @@
-// Compares keel and etcd under load from etcd's own client, as most programs use it.
+// Compares servers under load from etcd's own client with mutual TLS, as Kubernetes uses it.
 //
-//	go run . KEEL ETCD
+//	go run . [FLAGS] [NAME=]COMMAND...
 //
-// Each server runs alone on core 0 with a new directory below the current one, in turns with the other.
-// Pin this program to another core. It prints the medians as a table.
+// The servers take turns. Each turn starts on new directories below the current one. The program prints the medians
+// as a table, with the factor by which the first server is better than each other one.
+//
+// A command gets etcd's flags, unless it names {dir}, {address}, {cert} and {key} itself.
 package main
 
 import (
-	"context"
-	"crypto/rand"
+	"flag"
 	"fmt"
 	"log"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
-	"sync"
 	"time"
-
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 )
 
-const (
-	rounds    = 3
-	turn      = 3 * time.Second
-	clientURL = "http://127.0.0.1:23790"
-	peerURL   = "http://127.0.0.1:23800"
+var (
+	rowNames    = flag.String("rows", "put,put-1,put-large,txn,range", "also kubernetes, neighbour, join and join-busy")
+	rounds      = flag.Int("rounds", 3, "turns of each server")
+	turn        = flag.Duration("turn", 3*time.Second, "length of a turn; kubernetes makes 10,000 writes for each second")
+	pace        = flag.Int("pace", 0, "writes a second in kubernetes; 0 is as fast as possible")
+	members     = flag.Int("members", 1, "members of each cluster")
+	serverCores = flag.String("server-cores", "0", "in the format of taskset; pin this program to others")
+	megabytes   = flag.Int("megabytes", 900, "size of the store in join")
+	politeIn    = flag.String("polite-in", "", "run only the polite client of neighbour, for the cluster in this directory")
 )
 
-type call func(client *clientv3.Client, key string) error
-
-type row struct {
-	name    string
-	callers int
-	call    call
+type figure struct {
+	name  string
+	value float64
 }
 
-var rows = []row{
-	{"100 callers put 256 bytes", 100, put(256)},
-	{"one caller puts 256 bytes", 1, put(256)},
-	{"10 callers put 64 KiB", 10, put(64 << 10)},
-	{"100 callers compare and put", 100, compareAndPut},
-	{"1,000 callers read a key, linearizable", 1000, get},
-}
-
-func put(size int) call {
-	value := make([]byte, size)
-	rand.Read(value)
-	text := string(value)
-	return func(client *clientv3.Client, key string) error {
-		_, err := client.Put(context.Background(), key, text)
-		return err
-	}
-}
-
-func compareAndPut(client *clientv3.Client, key string) error {
-	always := clientv3.Compare(clientv3.Version(key), ">", -1)
-	_, err := client.Txn(context.Background()).If(always).Then(clientv3.OpPut(key, "value")).Commit()
-	return err
-}
-
-func get(client *clientv3.Client, _ string) error {
-	_, err := client.Get(context.Background(), "first")
-	return err
+var rows = map[string]func(*cluster) []figure{
+	"put":        repeated(100, put(256)),
+	"put-1":      repeated(1, put(256)),
+	"put-large":  repeated(10, put(64<<10)),
+	"txn":        repeated(100, compareAndPut),
+	"range":      repeated(1000, get),
+	"kubernetes": kubernetes,
+	"neighbour":  neighbour,
+	"join":       join(0),
+	"join-busy":  join(4),
 }
 
 func main() {
-	if len(os.Args) != 3 {
-		log.Fatal("name the programs: KEEL ETCD")
+	flag.Parse()
+	if *politeIn != "" {
+		fmt.Println(bePolite(&cluster{dir: *politeIn}))
+		return
 	}
-	fmt.Println("| work | figure | keel | etcd | better by |\n|---|---|---|---|---|")
-	for _, row := range rows {
-		// For each server, the figures of its turns.
-		var rates, p99s, p999s [2][]float64
-		for range rounds {
-			for at, program := range os.Args[1:] {
-				millis := measure(program, row)
-				rates[at] = append(rates[at], float64(len(millis))/turn.Seconds())
-				p99s[at] = append(p99s[at], quantile(millis, 0.99))
-				p999s[at] = append(p999s[at], quantile(millis, 0.999))
+	selected := strings.Split(*rowNames, ",")
+	if flag.NArg() == 0 || *rounds < 1 || slices.ContainsFunc(selected, func(row string) bool { return rows[row] == nil }) {
+		flag.Usage()
+		log.Fatal("name the servers, known rows and at least one round")
+	}
+	var names, commands []string
+	for _, server := range flag.Args() {
+		name, command, isNamed := strings.Cut(server, "=")
+		if !isNamed || strings.ContainsAny(name, " /") {
+			name, command = server, server
+		}
+		names, commands = append(names, name), append(commands, command)
+	}
+	fmt.Printf("| row | figure | %s |\n|---|---|%s\n", strings.Join(names, " | "), strings.Repeat("---|", len(names)))
+	for _, row := range selected {
+		turns := make([][][]figure, len(commands))
+		for range *rounds {
+			for nth, command := range commands {
+				servers := startCluster(command)
+				figures := rows[row](servers)
+				servers.remove()
+				fmt.Fprintf(os.Stderr, "%s: %s: %.5v\n", row, names[nth], values(figures))
+				turns[nth] = append(turns[nth], figures)
 			}
 		}
-		keel, etcd := medians(rates)
-		fmt.Printf("| %s | calls/s | %.0f | %.0f | %.1f× |\n", row.name, keel, etcd, keel/etcd)
-		keel, etcd = medians(p99s)
-		fmt.Printf("| | p99 ms | %.1f | %.1f | %.1f× |\n", keel, etcd, etcd/keel)
-		keel, etcd = medians(p999s)
-		fmt.Printf("| | p99.9 ms | %.1f | %.1f | %.1f× |\n", keel, etcd, etcd/keel)
+		printRow(row, turns)
 	}
 }
 
-// measure runs one turn on a new server, and returns the milliseconds of each call.
-func measure(program string, row row) []float64 {
-	dir, err := os.MkdirTemp(".", "data")
-	check(err)
-	defer os.RemoveAll(dir)
-	flags := fmt.Sprintf("--listen-client-urls=%[1]s --advertise-client-urls=%[1]s --listen-peer-urls=%[2]s "+
-		"--initial-advertise-peer-urls=%[2]s --initial-cluster=default=%[2]s", clientURL, peerURL)
-	server := exec.Command("taskset", append([]string{"-c", "0", program, "--data-dir", dir}, strings.Fields(flags)...)...)
-	check(server.Start())
-	defer server.Wait()
-	defer server.Process.Kill()
+func values(figures []figure) (all []float64) {
+	for _, figure := range figures {
+		all = append(all, figure.value)
+	}
+	return all
+}
 
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{clientURL}, Logger: zap.NewNop()})
-	check(err)
-	defer client.Close()
-	// The client waits until the server serves.
-	check(put(256)(client, "first"))
-
-	end, millis := time.Now().Add(turn), make([][]float64, row.callers)
-	var callers sync.WaitGroup
-	for caller := range row.callers {
-		callers.Go(func() {
-			for nth := 0; time.Now().Before(end); nth++ {
-				begun := time.Now()
-				check(row.call(client, fmt.Sprintf("key/%d/%d", caller, nth)))
-				millis[caller] = append(millis[caller], time.Since(begun).Seconds()*1000)
+// printRow takes the figures of each turn of each server.
+func printRow(row string, turns [][][]figure) {
+	for nth, figure := range turns[0][0] {
+		first := median(turns[0], nth)
+		fmt.Printf("| %s | %s | %.1f |", row, figure.name, first)
+		for _, server := range turns[1:] {
+			other := median(server, nth)
+			factor := other / first
+			if strings.HasSuffix(figure.name, "/s") {
+				factor = 1 / factor
 			}
-		})
+			fmt.Printf(" %.1f (%.2f×) |", other, factor)
+		}
+		fmt.Println()
 	}
-	callers.Wait()
-	return slices.Concat(millis...)
 }
 
-func medians(turns [2][]float64) (keel, etcd float64) {
-	return quantile(turns[0], 0.5), quantile(turns[1], 0.5)
+func median(turns [][]figure, nth int) float64 {
+	var all []float64
+	for _, figures := range turns {
+		all = append(all, figures[nth].value)
+	}
+	return quantile(all, 0.5)
 }
 
 func quantile(values []float64, share float64) float64 {
 	slices.Sort(values)
-	return values[int(share*float64(len(values)-1))]
+	return values[int(share*float64(len(values)))]
+}
+
+func millisSince(begun time.Time) float64 {
+	return time.Since(begun).Seconds() * 1000
 }
 
 func check(err error) {
 	if err != nil {
-		log.Fatal(err)
+		log.Panic(err)
 	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
 }

@@ -1,0 +1,74 @@
+// The rows in which callers repeat one call.
+
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+type call func(ctx context.Context, client *clientv3.Client, key string) error
+
+func repeated(callers int, call call) func(*cluster) []figure {
+	return func(servers *cluster) []figure {
+		client := servers.connect()
+		check(put(256)(client.Ctx(), client, "first"))
+		meter, end, millis := startMeter(servers), time.Now().Add(*turn), make([][]float64, callers)
+		var running sync.WaitGroup
+		for caller := range callers {
+			running.Go(func() {
+				for nth := 0; time.Now().Before(end); nth++ {
+					begun := time.Now()
+					check(call(client.Ctx(), client, fmt.Sprintf("key/%d/%d", caller, nth)))
+					millis[caller] = append(millis[caller], millisSince(begun))
+				}
+			})
+		}
+		running.Wait()
+		all := slices.Concat(millis...)
+		return append(meter(len(all)), figure{"p99 ms", quantile(all, 0.99)}, figure{"p99.9 ms", quantile(all, 0.999)})
+	}
+}
+
+func put(size int) call {
+	value := randomText(size)
+	return func(ctx context.Context, client *clientv3.Client, key string) error {
+		_, err := client.Put(ctx, key, value)
+		return err
+	}
+}
+
+func compareAndPut(ctx context.Context, client *clientv3.Client, key string) error {
+	always := clientv3.Compare(clientv3.Version(key), ">", -1)
+	_, err := client.Txn(ctx).If(always).Then(clientv3.OpPut(key, "value")).Commit()
+	return err
+}
+
+func get(ctx context.Context, client *clientv3.Client, _ string) error {
+	_, err := client.Get(ctx, "first")
+	return err
+}
+
+// fill puts keys below a prefix, a hundred at a time.
+func fill(client *clientv3.Client, prefix string, keys, size int) {
+	value := randomText(size)
+	for first := 0; first < keys; first += 100 {
+		var puts []clientv3.Op
+		for nth := first; nth < min(keys, first+100); nth++ {
+			puts = append(puts, clientv3.OpPut(fmt.Sprint(prefix, nth), value))
+		}
+		must(client.Txn(client.Ctx()).Then(puts...).Commit())
+	}
+}
+
+func randomText(size int) string {
+	value := make([]byte, size)
+	must(rand.Read(value))
+	return string(value)
+}
