@@ -9,6 +9,7 @@ use crate::storage::wal::{LoggedEntry, checksum};
 use crate::types::{Index, Term};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::cmp::Reverse;
 
 const MAGIC: &[u8; 8] = b"keel.run";
 const VERSION: u32 = 1;
@@ -143,8 +144,9 @@ pub fn run_with(runs: &[RunName], index: Index) -> Option<&RunName> {
 }
 
 /// The last run with an entry that is not newer than a time. Where a clock was set back, a time
-/// occurs twice, and the later one counts.
+/// occurs twice, and the later one counts. An original is preferred to its duplicate, which has a follower's times.
 #[must_use]
 pub fn run_before(runs: &[RunName], time: u64) -> Option<&RunName> {
-    runs.iter().filter(|run| run.earliest <= time).max_by_key(|run| run.last)
+    let begun = runs.iter().filter(|run| run.earliest <= time);
+    begun.max_by_key(|run| (run.last, run.first, Reverse(run.latest)))
 }

@@ -146,7 +146,7 @@ pub struct RunName {
     pub mark: Option<RunMark>,
     /// The lowest time of an entry, in milliseconds since 1970.
     pub earliest: u64,
-    /// The highest time of an entry.
+    /// The highest time of an entry. In a duplicate of another run, it is an upper bound.
     pub latest: u64,
 }
 

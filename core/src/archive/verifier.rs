@@ -9,8 +9,10 @@
 
 mod check;
 mod comparison;
+mod duplication;
 mod ledger;
 
+use super::format::TimelineFormat;
 use super::heartbeat::{Heartbeat, RunTally, StoredCheckpoint};
 use super::planner::{ArchiveEvent, ArchiveOptions};
 use super::requests::{Answer, Requests};
@@ -217,7 +219,7 @@ impl TimelineVerifier {
                 self.step = VerifierStep::Await(Confirmation { committed, ..asked });
             }
             (VerifierStep::Check(check, _), result) => {
-                let outcome = check.done(result, &mut self.ledger);
+                let outcome = check.done(result, created, &mut self.ledger);
                 return self.conclude(outcome, now, end);
             }
             (VerifierStep::Refill(fill, _), _) => {
@@ -256,7 +258,8 @@ impl TimelineVerifier {
         let relied = self.relied.map(|it| it.folder);
         assert!(relied == Some(heartbeat.checkpoint.folder), "a new checkpoint ends a check");
         assert!(heartbeat.last >= self.checked, "heartbeats never go back");
-        let (stored, log_bytes) = (check.heartbeat(), is_full.then(|| check.log_bytes()));
+        let (stored, log_bytes) =
+            (check.heartbeat(), is_full.then(|| check.log_bytes(&self.ledger)));
         self.trusting_checks = match is_full {
             true => check.listed / LISTED_PER_CHECK,
             false => self.trusting_checks.saturating_sub(1),
@@ -277,14 +280,14 @@ impl TimelineVerifier {
         let (line, relied) = (end.line, self.relied.expect("a check has a checkpoint").folder);
         (self.losses, self.trusting_checks) = (self.losses.saturating_add(1), 0);
         let event = match loss {
-            Loss::Entries(entries, _) | Loss::Bytes(entries) => {
+            Loss::Entries(entries, ..) | Loss::Bytes(entries) => {
                 ArchiveEvent::EntriesLost { line, entries }
             }
             Loss::Checkpoint => ArchiveEvent::CheckpointLost { line, index: relied.index },
         };
         match loss {
-            Loss::Entries(entries, cut) if self.losses == 1 => {
-                let fill = RunFill::new(line, entries, relied.time);
+            Loss::Entries(entries, cut, others) if self.losses == 1 => {
+                let fill = RunFill::new(line, entries, relied.time).without(others);
                 self.step = VerifierStep::Refill(Box::new(fill), cut);
             }
             _ => self.give_up_checkpoint(now),
@@ -305,12 +308,14 @@ impl TimelineVerifier {
         applied: (Index, Term),
         now: Instant,
         end: &TimelineEnd,
+        format: &TimelineFormat,
     ) -> Option<Finding> {
         let VerifierStep::Check(check, _) = &mut self.step else {
             return self.read_lost(source, applied, now).map(Finding::Mended);
         };
         // What cannot be read cannot be vouched for.
-        let outcome = check.read_log(source, applied, self.options.run_bytes, &mut self.ledger);
+        let outcome =
+            check.read_log(source, applied, self.options.run_bytes, format, &mut self.ledger);
         self.conclude(outcome.unwrap_or(CheckOutcome::Unsure), now, end)
     }
 

@@ -3,9 +3,10 @@
 use crate::archive::{CLUSTER, INTERVAL, MONTH, MemberLog, ObjectMap, write};
 use keel_core::archive::ArchiveFormat::{self, Compressed, Plain};
 use keel_core::archive::{
-    ArchiveEvent, ArchiveOptions, ArchivePlanner, COMPRESSED_RUN_HEADER, Compress,
+    ArchiveEvent, ArchiveOptions, ArchivePlanner, COMPRESSED_RUN_HEADER, Compress, RunName,
+    decode_run, run_before,
 };
-use keel_core::types::{Instant, NodeId};
+use keel_core::types::{Index, Instant, NodeId};
 
 /// Servers read no object, so only the sizes matter.
 const SHRINKS: Compress = |plain, _| Some(vec![0; plain.len() / 10]);
@@ -43,6 +44,21 @@ impl Rollout {
         self.writer = ArchivePlanner::new(options(), Instant(0));
     }
 
+    fn hand_over(&mut self, compress: Compress) {
+        self.replace_writer();
+        self.writer.set_compression(compress, &[]);
+    }
+
+    /// The runs that begin at an entry, and the names of their objects. An original comes before its duplicates.
+    fn runs_at(&self, first: u64) -> Vec<(RunName, String)> {
+        let parse =
+            |name: &String| Some((RunName::parse(name.split_once("/log/")?.1)?, name.clone()));
+        let runs = self.store.objects.keys().filter_map(parse);
+        let mut runs = Vec::from_iter(runs.filter(|(run, _)| run.first == Index(first)));
+        runs.sort_unstable();
+        runs
+    }
+
     /// Commits and archives an entry every five seconds. Returns the losses and repairs.
     fn write_for(&mut self, seconds: u64) -> Vec<ArchiveEvent> {
         for _ in 0..seconds / 5 {
@@ -65,6 +81,16 @@ impl Rollout {
 
     fn format(&self) -> ArchiveFormat {
         self.writer.heartbeat().expect("the timeline has a heartbeat").1.format()
+    }
+
+    #[track_caller]
+    fn assert_mended_from_the_log(&mut self) {
+        let events = self.write_for(130);
+        assert!(
+            matches!(events[..], [ArchiveEvent::EntriesLost { .. }, ArchiveEvent::Filled { .. }]),
+            "{events:?}"
+        );
+        assert_eq!(self.checkpoints(), [2]);
     }
 
     #[track_caller]
@@ -122,14 +148,82 @@ fn an_older_writer_misses_and_deletes_nothing_at_any_time_after_an_upgrade() {
 #[test]
 fn the_next_writer_keeps_the_format_and_covers_what_it_cannot_check() {
     // After 25 more seconds, a heartbeat has counted all log objects.
-    for (seconds, checkpoints) in [(0, vec![2, 2]), (25, vec![2])] {
+    for (seconds, copies) in [(0, 2), (25, 1)] {
         let mut cluster = Rollout::upgraded(SHRINKS);
         cluster.write_for(seconds);
         cluster.replace_writer();
         cluster.writer.set_compression(SHRINKS, &[None]);
         assert_eq!(cluster.write_for(70), []);
-        assert_eq!((cluster.format(), cluster.checkpoints()), (Compressed, checkpoints));
+        assert_eq!((cluster.format(), cluster.checkpoints()), (Compressed, vec![2]));
+        assert_eq!([13, 14, 20].map(|first| cluster.runs_at(first).len()), [1, copies, copies]);
+        assert_eq!(cluster.compressed_runs(), (1..50).map(|it| cluster.runs_at(it).len()).sum());
     }
+}
+
+#[test]
+fn the_next_writer_makes_up_for_a_truncated_run_that_no_heartbeat_has_counted() {
+    for overhead in [0, 50] {
+        let mut cluster = Rollout::new();
+        cluster.store.overhead = overhead;
+        cluster.hand_over(SHRINKS);
+        cluster.write_for(100);
+        let (original, name) = cluster.runs_at(20).remove(0);
+        cluster.store.objects.entry(name).and_modify(|it| it.truncate(it.len() - 1));
+        // What this writer stores can be decoded.
+        cluster.hand_over(BARELY_SHRINKS);
+        assert_eq!((cluster.write_for(5), cluster.checkpoints()), (vec![], vec![2]));
+        let (duplicate, name) = cluster.runs_at(20).remove(1);
+        let object = &cluster.store.objects[&name];
+        let entries = decode_run(CLUSTER, &duplicate, &object.slice(..object.len() - overhead));
+        let entries = entries.expect("the duplicate is whole");
+        assert_eq!((entries[0].time, duplicate.mark), (original.latest, original.mark));
+        assert_eq!(run_before(&[original, duplicate], original.latest), Some(&original));
+    }
+}
+
+#[test]
+fn handovers_at_any_step_cost_no_checkpoint() {
+    let mut cluster = Rollout::upgraded(SHRINKS);
+    for steps in 0..60 {
+        cluster.hand_over(SHRINKS);
+        cluster.now += 1;
+        write(&mut cluster.log, cluster.now, (steps % 10 == 0).into());
+        for _ in 0..steps {
+            cluster.store.step(&cluster.log, (cluster.now, cluster.now), &mut cluster.writer);
+        }
+        assert_eq!(cluster.writer.take_events(), [], "after {steps} steps");
+    }
+    assert_eq!(cluster.writer.heartbeat().map(|it| it.1.last), Some(cluster.log.applied().0));
+    assert_eq!(cluster.checkpoints(), [2]);
+}
+
+#[test]
+fn no_writer_falls_back_on_the_original_of_a_lost_duplicate() {
+    for handovers in 1..=2 {
+        let mut cluster = Rollout::upgraded(SHRINKS);
+        for _ in 0..handovers {
+            cluster.hand_over(SHRINKS);
+            assert_eq!(cluster.write_for(10), []);
+        }
+        let (_, duplicate) = cluster.runs_at(20).remove(1);
+        cluster.store.objects.remove(&duplicate);
+        cluster.assert_mended_from_the_log();
+    }
+}
+
+#[test]
+fn a_compressed_run_between_two_lost_ones_stays_intact() {
+    // Each run is full, so the entries are divided in the same way again.
+    let writer = ArchivePlanner::new(ArchiveOptions { run_bytes: 1, ..options() }, Instant(0));
+    let mut cluster = Rollout { writer, ..Rollout::new() };
+    cluster.writer.set_compression(SHRINKS, &[]);
+    cluster.write_for(100);
+    for first in [4, 6] {
+        let (_, name) = cluster.runs_at(first).remove(0);
+        cluster.store.objects.remove(&name);
+    }
+    cluster.assert_mended_from_the_log();
+    assert_eq!(cluster.runs_at(5).len(), 1);
 }
 
 #[test]
@@ -155,13 +249,8 @@ fn the_next_writer_replaces_an_emptied_run_that_no_heartbeat_has_counted() {
     let mut cluster = Rollout::upgraded(SHRINKS);
     let newest = cluster.store.objects.iter_mut().rfind(|(name, _)| name.contains("/log/"));
     newest.expect("a run was written").1.clear();
-    cluster.replace_writer();
-    cluster.writer.set_compression(SHRINKS, &[]);
-    let events = cluster.write_for(70);
-    assert!(
-        matches!(events[..], [ArchiveEvent::EntriesLost { .. }, ArchiveEvent::Filled { .. }]),
-        "{events:?}"
-    );
+    cluster.hand_over(SHRINKS);
+    cluster.assert_mended_from_the_log();
 }
 
 #[test]
@@ -191,4 +280,21 @@ fn compression_does_not_lengthen_the_log_between_checkpoints() {
         cluster.checkpoints().len()
     });
     assert_eq!(counts, [4, 4]);
+}
+
+#[test]
+fn a_handover_does_not_move_the_next_checkpoint() {
+    let times = [false, true].map(|is_replaced| {
+        let options = ArchiveOptions { checkpoint_log_bytes: 4000, ..options() };
+        let mut cluster = Rollout::new();
+        while cluster.checkpoints().len() < 2 {
+            if cluster.now == 0 || is_replaced && cluster.now == 100 {
+                cluster.writer = ArchivePlanner::new(options.clone(), Instant(0));
+                cluster.writer.set_compression(SHRINKS, &[]);
+            }
+            cluster.write_for(5);
+        }
+        cluster.now
+    });
+    assert!(times[0] > 100 && times[0].abs_diff(times[1]) <= 5, "{times:?}");
 }

@@ -8,6 +8,7 @@ use crate::archive::names::{RUN_ENTRIES_MAX, RunName, Timeline};
 use crate::archive::planner::ArchiveOptions;
 use crate::storage::wal::{CommittedEntries, LogCursor, LogSource, Unreadable};
 use crate::types::{Index, Term};
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use bytes::Bytes;
@@ -29,6 +30,7 @@ pub(in crate::archive) enum FillOutcome {
 pub(in crate::archive) struct RunFill {
     pub(in crate::archive) line: Timeline,
     wanted: EntryGap,
+    existing: BTreeSet<RunName>,
     cursor: LogCursor,
     /// The run that is being written, and the name of its object.
     put: Option<(RunName, String, Bytes)>,
@@ -37,7 +39,13 @@ pub(in crate::archive) struct RunFill {
 impl RunFill {
     /// `time` is for entries that have none in the log, and not later than theirs.
     pub(in crate::archive) fn new(line: Timeline, wanted: EntryGap, time: u64) -> RunFill {
-        RunFill { line, wanted, cursor: LogCursor::new(wanted.first).with_time(time), put: None }
+        let cursor = LogCursor::new(wanted.first).with_time(time);
+        RunFill { line, wanted, existing: BTreeSet::new(), cursor, put: None }
+    }
+
+    /// Leaves out runs that the line has. They may be compressed, and so smaller than what would be sent.
+    pub(in crate::archive) fn without(self, existing: BTreeSet<RunName>) -> RunFill {
+        RunFill { existing, ..self }
     }
 
     /// The last entry that was read from the log.
@@ -81,7 +89,7 @@ impl RunFill {
                 let EntryGap { first, last } = self.wanted;
                 assert!(first <= run.first && run.last <= last, "only wanted entries are added");
                 let name = format!("{}{run}", self.line.log_folder(options.cluster));
-                self.put = Some((run, name, bytes));
+                self.put = (!self.existing.contains(&run)).then_some((run, name, bytes));
                 FillOutcome::Going
             }
             CommittedEntries::Gone(first) => FillOutcome::Gone(first),

@@ -43,6 +43,21 @@ struct PendingRun {
     end: bool,
 }
 
+/// The bytes of runs before and after compression.
+#[derive(Clone, Copy, Debug, Default)]
+struct CompressionRatio {
+    plain: u128,
+    packed: u128,
+}
+
+impl CompressionRatio {
+    /// An estimate of what is left of so many bytes.
+    fn shrink(self, bytes: u64) -> u64 {
+        let packed = u128::from(bytes).saturating_mul(self.packed).checked_div(self.plain);
+        packed.and_then(|packed| u64::try_from(packed).ok()).unwrap_or(bytes)
+    }
+}
+
 /// A checkpoint that is being written.
 #[derive(Debug)]
 struct CheckpointUpload {
@@ -98,6 +113,9 @@ pub(in crate::archive) struct TimelineWriter {
     needs_checkpoint: bool,
     /// Bytes of runs since the newest checkpoint. This writer's count before compression, as a restore replays them.
     log_bytes: u64,
+    /// The ratio of this writer's runs, while the checkpoint is that of an inherited heartbeat of format 2. Only its
+    /// compressed size is known, so until the next one all runs count after compression instead.
+    ratio: Option<CompressionRatio>,
     /// Bytes of runs since the log was read to its end.
     recent_bytes: usize,
     /// Whether the log has grown fast before its last read.
@@ -128,6 +146,8 @@ impl TimelineWriter {
         let format = TimelineFormat::new(support, end.heartbeat);
         let inherited = end.heartbeat.map(|heartbeat| format.inherit(heartbeat));
         let relied = inherited.map(|heartbeat| heartbeat.checkpoint);
+        let is_compressed =
+            end.heartbeat.is_some_and(|it| it.format() == ArchiveFormat::Compressed);
         TimelineWriter {
             end,
             format,
@@ -143,6 +163,7 @@ impl TimelineWriter {
             upload: None,
             needs_checkpoint: false,
             log_bytes: 0,
+            ratio: is_compressed.then(CompressionRatio::default),
             recent_bytes: 0,
             is_busy: false,
             verifier: TimelineVerifier::new(options.clone(), inherited, None),
@@ -280,8 +301,8 @@ impl TimelineWriter {
         // Only a checkpoint starts a sweep, so an idle cluster takes them, too, but at most one per check.
         let is_paced = self.log_bytes > 0 || u128::from(age) > self.options.period().as_millis();
         let old = age > quarter && is_paced;
-        let enough =
-            relied.size.bytes.max(self.checkpoint_bytes).max(self.options.checkpoint_log_bytes);
+        let least = self.ratio.unwrap_or_default().shrink(self.options.checkpoint_log_bytes);
+        let enough = relied.size.bytes.max(self.checkpoint_bytes).max(least);
         let factor = if self.is_busy { BUSY_LOG_FACTOR } else { 1 };
         let long = self.log_bytes >= enough.saturating_mul(factor);
         self.needs_checkpoint || self.format.needs_checkpoint() || long || old
@@ -325,7 +346,7 @@ impl TimelineWriter {
         let follows = self.end.last == Index(0) || run.name.first == self.end.last.next();
         assert!(follows, "a line has no gap: {} follows {:?}", run.name, self.end.last);
         self.verifier.ledger.wrote(&run.name, run.bytes.len() as u64, created);
-        self.log_bytes = self.log_bytes.saturating_add(run.plain_bytes as u64);
+        self.count_log(run.plain_bytes, run.bytes.len());
         self.count_growth(run.plain_bytes, run.end);
         self.end.extend(run.name.last, run.name.latest, run.name.mark);
         if run.end && self.is_restorable() {
@@ -333,6 +354,19 @@ impl TimelineWriter {
         }
         self.yields = true;
         self.read_due = if run.end { self.read_at.after(self.options.interval / 2) } else { now };
+    }
+
+    /// Counts a run towards the next checkpoint, by its size before or after compression.
+    fn count_log(&mut self, plain: usize, packed: usize) {
+        let bytes = match &mut self.ratio {
+            Some(ratio) => {
+                ratio.plain += plain as u128;
+                ratio.packed += packed as u128;
+                packed
+            }
+            None => plain,
+        };
+        self.log_bytes = self.log_bytes.saturating_add(bytes as u64);
     }
 
     /// Counts the bytes of a read of the log, which has reached its end or not.
@@ -382,7 +416,7 @@ impl TimelineWriter {
         assert!(self.upload.is_none(), "one checkpoint is written at a time");
         self.previous_time = self.checkpoint_time;
         (self.checkpoint_index, self.checkpoint_time) = (snapshot.index, date);
-        self.checkpoint_bytes = snapshot.bytes;
+        (self.checkpoint_bytes, self.ratio) = (snapshot.bytes, None);
         self.format.on_snapshot();
         self.upload = Some(CheckpointUpload::new(&self.options, snapshot, date));
         (self.needs_checkpoint, self.log_bytes) = (false, 0);
@@ -446,7 +480,7 @@ impl TimelineWriter {
         report: &mut PlannerReport,
     ) -> WriterOutcome {
         if self.job == WriterJob::Check {
-            let finding = self.verifier.read_log(source, applied, now, &self.end);
+            let finding = self.verifier.read_log(source, applied, now, &self.end, &self.format);
             return self.check_done(finding, report);
         }
         self.read_run(source, applied, now).unwrap_or_else(|Unreadable| {

@@ -3,7 +3,9 @@
 //! because a server may be unable to read what it has written.
 
 use super::comparison::{ComparisonOutcome, RunComparison};
+use super::duplication::{RunDuplication, supersede_originals};
 use super::ledger::RunLedger;
+use crate::archive::format::TimelineFormat;
 use crate::archive::heartbeat::{Heartbeat, RunTally};
 use crate::archive::names::{CheckpointSize, RunName, Timeline};
 use crate::archive::requests::{list, list_after};
@@ -13,7 +15,7 @@ use crate::archive::{ArchiveFormat, ArchiveTask, COMPRESSED_RUN_HEADER, TaskResu
 use crate::storage::wal::{LogSource, Unreadable};
 use crate::types::{Index, Term};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -22,13 +24,17 @@ use bytes::Bytes;
 /// The most old heartbeats that one check deletes.
 const DELETED_MAX: usize = 8;
 
+/// How often one check duplicates runs. Once is enough unless a request of the last writer arrives late, or the
+/// answer to one of this writer is lost.
+const DUPLICATIONS_MAX: u32 = 3;
+
 /// What the store no longer has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Loss {
     /// An object of the checkpoint, or a part of one.
     Checkpoint,
-    /// These entries, or some of them; and the objects with them that are cut short.
-    Entries(EntryGap, Vec<String>),
+    /// These entries, or some of them; the objects with them that are cut short; and the other runs with them.
+    Entries(EntryGap, Vec<String>, BTreeSet<RunName>),
     /// A part of some run that an earlier writer has stored with these entries.
     Bytes(EntryGap),
 }
@@ -70,6 +76,8 @@ enum CheckStep {
     /// Confirm what is committed, because another process has written runs after those of this one.
     Confirm(Box<RunComparison>),
     Compare(Box<RunComparison>),
+    /// Duplicate the runs whose sizes are unknown, then list the runs again.
+    Duplicate(Box<RunDuplication>),
     Heartbeats,
     /// Store the heartbeat, which follows these.
     Put(Vec<Heartbeat>),
@@ -86,6 +94,7 @@ pub(super) struct TimelineCheck {
     pub(super) listed: usize,
     /// Those that are new or not before the checkpoint, and their sizes.
     runs: Vec<(RunName, u64)>,
+    duplications: u32,
     step: CheckStep,
 }
 
@@ -97,7 +106,16 @@ impl TimelineCheck {
         basis: CheckBasis,
     ) -> TimelineCheck {
         let step = CheckStep::Checkpoint;
-        TimelineCheck { cluster, line, claim, basis, listed: 0, runs: Vec::new(), step }
+        TimelineCheck {
+            cluster,
+            line,
+            claim,
+            basis,
+            listed: 0,
+            runs: Vec::new(),
+            duplications: 0,
+            step,
+        }
     }
 
     pub(super) fn task(&self) -> ArchiveTask {
@@ -114,6 +132,7 @@ impl TimelineCheck {
             }
             CheckStep::Confirm(_) => ArchiveTask::Confirm,
             CheckStep::Compare(_) => ArchiveTask::ReadLog,
+            CheckStep::Duplicate(ref duplication) => duplication.task(&line.log_folder(*cluster)),
             CheckStep::Heartbeats => list(line.heartbeat_folder(*cluster)),
             CheckStep::Put(_) => {
                 ArchiveTask::Put { name: self.name(&self.heartbeat()), bytes: Bytes::new() }
@@ -135,12 +154,17 @@ impl TimelineCheck {
     }
 
     /// The bytes of the listed runs after the checkpoint.
-    pub(super) fn log_bytes(&self) -> u64 {
+    pub(super) fn log_bytes(&self, ledger: &RunLedger) -> u64 {
         let later = self.runs.iter().filter(|(run, _)| run.first > self.checkpoint());
-        RunTally::of(later.map(|it| it.1)).bytes
+        RunTally::of(later.filter(|(run, _)| !ledger.is_superseded(run)).map(|it| it.1)).bytes
     }
 
-    pub(super) fn done(&mut self, result: TaskResult, ledger: &mut RunLedger) -> CheckOutcome {
+    pub(super) fn done(
+        &mut self,
+        result: TaskResult,
+        created: Option<u64>,
+        ledger: &mut RunLedger,
+    ) -> CheckOutcome {
         match (core::mem::replace(&mut self.step, CheckStep::Checkpoint), result) {
             (CheckStep::Checkpoint, TaskResult::Objects(objects)) => {
                 let (found, expected) = (CheckpointSize::of(&objects), &mut self.claim.checkpoint);
@@ -166,6 +190,13 @@ impl TimelineCheck {
                     return CheckOutcome::Forked(entries);
                 }
                 self.step = CheckStep::Compare(comparison);
+            }
+            (CheckStep::Duplicate(mut duplication), TaskResult::Done) => {
+                duplication.stored(created, ledger);
+                self.step = match duplication.is_done() {
+                    true => CheckStep::Runs,
+                    false => CheckStep::Duplicate(duplication),
+                };
             }
             (CheckStep::Heartbeats, TaskResult::Objects(objects)) => {
                 if let Some(TimelineFork { first }) = TimelineFork::all(&objects).min() {
@@ -193,6 +224,9 @@ impl TimelineCheck {
         let runs = objects.iter().filter_map(|(name, bytes)| Some((RunName::parse(name)?, *bytes)));
         self.runs = runs.filter(|(run, _)| run.last >= from).collect();
         self.listed = objects.len();
+        if self.basis.format == ArchiveFormat::Compressed {
+            supersede_originals(&self.runs, ledger);
+        }
         let inherited = self.basis.inherited.filter(|it| self.tally(it) == it.runs);
         for (run, bytes) in &self.runs {
             let is_inherited = inherited.is_some_and(|it| run.first <= it.last);
@@ -221,8 +255,13 @@ impl TimelineCheck {
         source: &mut dyn LogSource,
         applied: (Index, Term),
         bytes: usize,
+        format: &TimelineFormat,
         ledger: &mut RunLedger,
     ) -> Result<CheckOutcome, Unreadable> {
+        if let CheckStep::Duplicate(duplication) = &mut self.step {
+            let is_held = duplication.read_log(source, applied, format)?;
+            return Ok(if is_held { CheckOutcome::Going } else { CheckOutcome::Unsure });
+        }
         let CheckStep::Compare(comparison) = &mut self.step else { return Ok(CheckOutcome::Going) };
         Ok(match comparison.read_log(source, applied, bytes)? {
             ComparisonOutcome::Going => CheckOutcome::Going,
@@ -239,7 +278,7 @@ impl TimelineCheck {
     }
 
     /// Takes the sizes that compared runs have without compression. A smaller run that may be compressed is
-    /// neither known to be whole nor known to be cut, so it is left out, and a checkpoint has to cover it.
+    /// neither known to be whole nor known to be cut, so it is left out, and gets a duplicate.
     fn vouch_for_compared(&self, sizes: &BTreeMap<RunName, u64>, ledger: &mut RunLedger) {
         for (run, listed) in &self.runs {
             let is_plain =
@@ -269,8 +308,10 @@ impl TimelineCheck {
                 false => CheckOutcome::Unsure,
             };
         }
-        if self.runs.iter().any(|(run, _)| run.last > checkpoint && ledger.size(run).is_none()) {
-            return CheckOutcome::Unsure;
+        let is_unknown = |run: &RunName| run.last > checkpoint && ledger.size(run).is_none();
+        let unknown: BTreeSet<_> = self.runs.iter().map(|it| it.0).filter(is_unknown).collect();
+        if !unknown.is_empty() {
+            return self.duplicate(unknown);
         }
         self.runs.retain(|(run, _)| run.last >= checkpoint);
         self.runs.iter().for_each(|(run, bytes)| ledger.vouch(run, *bytes));
@@ -281,10 +322,21 @@ impl TimelineCheck {
         CheckOutcome::Going
     }
 
-    /// From the first entry that is missing to the last one. A run that is cut short is none.
+    /// Goes on with runs of unknown size. Without compression, those are runs that the log does not hold.
+    fn duplicate(&mut self, runs: BTreeSet<RunName>) -> CheckOutcome {
+        if self.basis.format == ArchiveFormat::Plain || self.duplications == DUPLICATIONS_MAX {
+            return CheckOutcome::Unsure;
+        }
+        self.duplications += 1;
+        self.step = CheckStep::Duplicate(Box::new(RunDuplication::new(self.cluster, runs)));
+        CheckOutcome::Going
+    }
+
+    /// From the first entry that is missing to the last one. A run that is cut short or superseded is none.
     fn missing_entries(&self, ledger: &RunLedger) -> Option<Loss> {
         let is_cut = |(run, bytes): &(RunName, u64)| {
             ledger.size(run).is_some_and(|size| *bytes < size) && !mutant!(CheckTrustsSizes)
+                || ledger.is_superseded(run)
         };
         let whole: Vec<_> = self.runs.iter().filter(|it| !is_cut(it)).map(|it| it.0).collect();
         let trusted = if self.basis.is_full { Index(0) } else { self.basis.checked };
@@ -297,6 +349,7 @@ impl TimelineCheck {
         let first = cut.iter().map(|run| run.first).fold(gap.first, Index::min);
         let folder = self.line.log_folder(self.cluster);
         let names = cut.iter().map(|run| format!("{folder}{run}")).collect();
-        Some(Loss::Entries(EntryGap { first, ..gap }, names))
+        let others = whole.into_iter().filter(|run| run.last >= first && run.first <= gap.last);
+        Some(Loss::Entries(EntryGap { first, ..gap }, names, others.collect()))
     }
 }

@@ -21,15 +21,27 @@ fn key(run: &RunName) -> RunKey {
 pub(in crate::archive) struct RunLedger {
     /// The least size of each run in the store.
     sizes: BTreeMap<RunKey, u64>,
+    /// Those that have had a duplicate. They may be cut short, so they count only in the tally.
+    superseded: BTreeSet<RunKey>,
 }
 
 impl RunLedger {
     /// A run of `bytes` was stored. It was `created` with this size, or there may have been one before.
     pub(in crate::archive) fn wrote(&mut self, run: &RunName, bytes: u64, created: Option<u64>) {
-        match created {
-            Some(created) => drop(self.sizes.insert(key(run), created)),
-            None => self.vouch(run, bytes),
-        }
+        let Some(created) = created else { return self.vouch(run, bytes) };
+        let key = key(run);
+        self.sizes.insert(key, created);
+        self.superseded.remove(&key);
+    }
+
+    /// A run is listed with this size, and a duplicate takes its place.
+    pub(super) fn supersede(&mut self, run: &RunName, bytes: u64) {
+        self.vouch(run, bytes);
+        self.superseded.insert(key(run));
+    }
+
+    pub(super) fn is_superseded(&self, run: &RunName) -> bool {
+        self.superseded.contains(&key(run))
     }
 
     /// A run has at least this size.
@@ -50,6 +62,7 @@ impl RunLedger {
     ) {
         let kept: BTreeSet<RunKey> = runs.map(key).collect();
         self.sizes.retain(|key, _| !range.contains(&key.0) || kept.contains(key));
+        self.superseded.retain(|key| self.sizes.contains_key(key));
     }
 
     /// Forgets runs that are sure to end before an entry.
