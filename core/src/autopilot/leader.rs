@@ -415,8 +415,9 @@ impl Decision<'_> {
         let url = |member: &Member| member.peer_urls.join(",");
         let unwell = self.cluster.members.iter().find(|(id, _)| !self.is_healthy(**id));
         let absent = unwell.map(|(_, member)| (url(member), self.survey.at(member)));
-        let missing =
-            || self.unlisted().next().map(|url| (url.clone(), self.survey.reports.get(url)));
+        let unlisted = self.unlisted().map(|url| (url.clone(), self.survey.reports.get(url)));
+        // Silent URLs come last: a new host cannot find a leader that has yet to move to its listed URL.
+        let missing = || unlisted.min_by_key(|(_, report)| report.is_none());
         let Some((url, report)) = absent.or_else(missing) else {
             return self.declaration.pending(self.cluster.id, self.survey);
         };

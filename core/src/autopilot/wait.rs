@@ -74,7 +74,8 @@ impl fmt::Display for Wait {
         match self {
             Wait::Silent(urls) => write!(
                 f,
-                "{} to answer: start etcd there, or on an empty host that replaces it in --autopilot-peers",
+                "{} to answer: start etcd there, or on an empty host that replaces it in --autopilot-peers; if \
+                 that host is not added, remove the dead member with `etcdctl member remove`",
                 urls.join(", ")
             ),
             Wait::Agreement { size, url } => write!(

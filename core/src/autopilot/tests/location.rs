@@ -107,6 +107,7 @@ fn a_member_update_is_neither_undone_nor_a_reason_to_leave() {
         ("leader+moved voter voter", Wait::Restart(url(1))),
         ("leader voter voter+moved", Wait::Restart(url(3))),
         ("leader voter gone+moved", Wait::Silent([url(13)].into())),
+        ("leader silent voter+moved", Wait::Restart(url(3))),
     ] {
         let survey = after_move(places, 1, 3);
         assert_eq!(Relocation::next(&survey, Some(&desired([1, 2, 3]))), None, "{places}");

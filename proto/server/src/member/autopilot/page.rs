@@ -29,7 +29,12 @@ pub(super) fn page(
         ..member_status(survey, health, sicknesses.get(&url), url)
     };
     let members: Vec<MemberStatus> = places.into_iter().map(status).collect();
-    let leader = members.iter().find(|member| member.role == "leader");
+    // After `member update`, the leader may still answer at its old URL.
+    let leader = survey.running().find(|(_, it)| informed.is_some_and(|best| best.leader == it.id));
+    let leader = members.iter().find(|member| match leader {
+        Some((url, _)) => member.url == *url,
+        None => member.role == "leader",
+    });
     let own = current_activity(survey, activities, &survey.me);
     let mut activities = own.into_iter().chain(leader.map(|it| &it.activity));
     StatusPage {
