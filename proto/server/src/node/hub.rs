@@ -608,6 +608,9 @@ pub(crate) mod tests {
     #[test]
     fn one_of_several_hubs_is_woken_for_all_keys_while_a_client_polls() {
         let mut world = Interleaving::among(NonZeroUsize::new(2).expect("it is two"));
+        // The first batch goes to every hub.
+        world.put_key("other", vec![b'1']);
+        world.publish();
         let mut stream = world.hub.open();
         let watch = Watch { keys: Some(Keys::One("a".into())), progress: true, ..Watch::default() };
         stream.create_permitted(watch, WatchPermit::anonymous(&view(&world.store)));
@@ -615,14 +618,14 @@ pub(crate) mod tests {
         stream.progress();
         // The time in ms, the number of puts, the calls that they cause, and what the client knows after a tick.
         let table = [
-            ("the window opens", 0, 0, 0, 1),
-            ("during a pause", 1, 1, 0, 1),
-            ("the pause ends", 4, 1, 0, 3),
-            ("nothing is new", 10, 0, 0, 3),
-            ("more batches than may wait", 11, 100, 1, 103),
-            ("nothing is new again", 20, 0, 0, 103),
-            ("the window closes", 100, 1, 1, 103),
-            ("it is closed", 110, 1, 0, 103),
+            ("the window opens", 0, 0, 0, 2),
+            ("during a pause", 1, 1, 0, 2),
+            ("the pause ends", 4, 1, 0, 4),
+            ("nothing is new", 10, 0, 0, 4),
+            ("more batches than may wait", 11, 100, 1, 104),
+            ("nothing is new again", 20, 0, 0, 104),
+            ("the window closes", 100, 1, 1, 104),
+            ("it is closed", 110, 1, 0, 104),
         ];
         let (mut cx, mut known) = (Context::from_waker(Waker::noop()), 0);
         for (case, millis, puts, calls, revision) in table {
