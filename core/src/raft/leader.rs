@@ -34,11 +34,11 @@ pub(super) struct Leader {
     /// The last moment at which a quorum is known to have followed this leader.
     confirmed_at: Option<Instant>,
     /// Reads that wait for the first commit of this term.
-    early: Vec<(NodeId, Bytes)>,
+    deferred_reads: Vec<(NodeId, Bytes)>,
     /// Whether new entries or a new commit index must be sent to the followers.
-    news: bool,
+    needs_broadcast: bool,
     /// Whether a heartbeat must be sent to confirm new reads.
-    asks: bool,
+    needs_read_heartbeat: bool,
 }
 
 crate::code::code!(struct Leader {
@@ -51,9 +51,9 @@ crate::code::code!(struct Leader {
     first_read,
     answered,
     confirmed_at,
-    early,
-    news,
-    asks,
+    deferred_reads,
+    needs_broadcast,
+    needs_read_heartbeat,
 });
 
 #[derive(Debug)]
@@ -103,9 +103,9 @@ impl Raft {
             first_read: 0,
             answered: BTreeMap::new(),
             confirmed_at: None,
-            early: Vec::new(),
-            news: true,
-            asks: false,
+            deferred_reads: Vec::new(),
+            needs_broadcast: true,
+            needs_read_heartbeat: false,
         });
         self.leader = self.options.id;
         self.restart_lag_timer();
@@ -147,7 +147,7 @@ impl Raft {
                 self.leader_mut().pending_change = index;
             }
         }
-        self.leader_mut().news = true;
+        self.leader_mut().needs_broadcast = true;
         Ok(self.log.last())
     }
 
@@ -167,11 +167,11 @@ impl Raft {
     pub(super) fn replicate(&mut self) {
         let me = self.options.id;
         let RaftRole::Leader(leader) = &mut self.role else { return };
-        if leader.asks {
+        if leader.needs_read_heartbeat {
             self.send_read_heartbeat();
         }
         let leader = self.leader_mut();
-        if !core::mem::take(&mut leader.news) {
+        if !core::mem::take(&mut leader.needs_broadcast) {
             return;
         }
         let peers: Vec<NodeId> = self.leader_mut().peers.keys().copied().collect();
@@ -279,19 +279,19 @@ impl Raft {
             return;
         }
         let was_paused = progress.is_paused();
-        let news = progress.acked(index);
+        let has_advanced = progress.acked(index);
         progress.begin_round(last);
         match progress.feed {
-            Feed::Probe if news || progress.matched == index => progress.stream_from_ack(),
+            Feed::Probe if has_advanced || progress.matched == index => progress.stream_from_ack(),
             Feed::Snapshot(pending) if progress.matched >= pending => progress.become_stream(),
             _ => {}
         }
-        if !news {
+        if !has_advanced {
             return;
         }
         progress.write_time = write_time;
         if self.advance_commit() {
-            self.leader_mut().news = true;
+            self.leader_mut().needs_broadcast = true;
         } else if was_paused && from != me {
             self.send_entries(from, true);
         }
@@ -312,8 +312,8 @@ impl Raft {
             return false;
         }
         self.commit_to(agreed);
-        let early = core::mem::take(&mut self.leader_mut().early);
-        for (from, context) in early {
+        let deferred = core::mem::take(&mut self.leader_mut().deferred_reads);
+        for (from, context) in deferred {
             self.on_read_index(from, context);
         }
         true
@@ -333,7 +333,7 @@ impl Raft {
     /// Commits what has waited for a write.
     pub(super) fn resume_commit(&mut self) {
         if self.pending_commit.is_some() && self.advance_commit() {
-            self.leader_mut().news = true;
+            self.leader_mut().needs_broadcast = true;
         }
     }
 
@@ -349,7 +349,7 @@ impl Raft {
         if self.begins_term() && !mutant!(ReadsBeforeFirstCommit) {
             // The latest commit index is not known before: after a restart, a single voter may have
             // acknowledged more than its stored commit index covers (Raft §8).
-            self.leader_mut().early.push((from, context));
+            self.leader_mut().deferred_reads.push((from, context));
             return;
         }
         // The member that requests the read confirms the leadership for this read: it follows this
@@ -366,7 +366,7 @@ impl Raft {
         let confirmed = BTreeSet::from([me]);
         let leader = self.leader_mut();
         leader.reads.push_back(PendingRead { from, context, index: committed, confirmed });
-        leader.asks = true;
+        leader.needs_read_heartbeat = true;
     }
 
     fn answer_read(&mut self, from: NodeId, index: Index, context: Bytes) {
@@ -453,7 +453,7 @@ impl Raft {
     fn send_read_heartbeat(&mut self) {
         let mut context = Vec::from(self.now.0.to_le_bytes());
         let leader = self.leader_mut();
-        leader.asks = false;
+        leader.needs_read_heartbeat = false;
         if let Some(nth) = leader.reads.len().checked_sub(1) {
             context.extend((leader.first_read + nth as u64).to_le_bytes());
         }
@@ -590,13 +590,13 @@ impl Raft {
             leader.transfer = None;
         }
         self.advance_commit();
-        self.leader_mut().news = true;
+        self.leader_mut().needs_broadcast = true;
     }
 
     /// Sends removed members the commit index that covers their removal. Clients may have sent them
     /// the request, and they receive nothing afterwards.
     fn notify_removed(&mut self, staying: &BTreeSet<NodeId>) {
-        if !self.leader_mut().news {
+        if !self.leader_mut().needs_broadcast {
             return; // They have received it already.
         }
         let me = self.options.id;
@@ -621,7 +621,7 @@ impl Raft {
         let payload = Payload::Change { bytes: Bytes::new(), change };
         let index = self.append(payload);
         self.leader_mut().pending_change = index;
-        self.leader_mut().news = true;
+        self.leader_mut().needs_broadcast = true;
     }
 }
 
