@@ -1,8 +1,9 @@
-//! What it takes for peers to talk a member out of its files.
+//! Decides from the peers' reports whether a member's files are obsolete, and must be quarantined.
 //!
-//! While its cluster has a live leader that counts on it, only the log does. Otherwise one peer's word makes it
-//! wait, and a live quorum, which holds the replacement, makes it give them up. A restored cluster has no say: it does
-//! not count the members of its backup as removed.
+//! While a live leader of its cluster lists the member, only the member's own log can prove that. Otherwise the
+//! member waits if one peer reports it as removed. It quarantines its files once a live quorum agrees, because that
+//! quorum has the data to replace them. A restored cluster never causes a quarantine, since it does not list the
+//! members of its backup as removed.
 
 use super::split::descends;
 use super::{Descent, MemberStage, Report, Running, Survey, Wait, majority, wait_for_leader};
@@ -54,7 +55,8 @@ impl<'a> Standing<'a> {
         let Some((url, leader)) = live_quorum(survey, agrees) else {
             return Standing::Disputed(witness);
         };
-        // A single voter is one voice. As for a bootstrap, all who could contradict it must have answered.
+        // A quorum of one voter is only one peer's claim. As for a bootstrap, all members that could contradict it
+        // must have answered.
         let is_proven = |report: &Report| {
             leader.cluster.voters().count() > 1
                 || report.declared.iter().all(|url| survey.reports.contains_key(url))
@@ -70,8 +72,8 @@ impl<'a> Standing<'a> {
     }
 }
 
-/// What a running member remembers of a recovery. If it has seen a fellow member take the operator's request, that
-/// is the second voice: it need not wait for the members that the operator has given up.
+/// What a running member remembers of a recovery. If it has seen a fellow member take the operator's request, it
+/// needs no further proof, and does not wait for the members that the operator has given up.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryWatch {
     recovering: Option<String>,

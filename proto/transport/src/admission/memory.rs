@@ -1,9 +1,9 @@
 //! The memory that clients make a member hold, and the one bound on bytes in transit: requests, responses and events.
 //!
 //! Whatever can wait asks before it allocates, at one of a few [`Stage`]s. A connection's first call there gets the
-//! bytes if they are free. Its further calls leave a quarter of the budget, and as much as the connection holds. So
-//! clients that ask for much and read nothing wait for themselves, and flow control passes that on to them. What
-//! lasts is counted apart: see `caps`.
+//! bytes if they are free. Its further calls must leave free a quarter of the budget, plus as much as the
+//! connection holds. So a client that asks for much and reads nothing delays only its own calls, and flow control
+//! slows it down. Watches, streams and connections are counted separately: see `caps`.
 //!
 //! # No wait can deadlock
 //!
@@ -12,7 +12,7 @@
 //!
 //! 1. The call with a stage's overdraft never waits at that stage again.
 //! 2. A call passes the stages in their order. So it waits only at a later stage, for the node, or for its client.
-//! 3. The node needs none of this memory, and answers or times out. A client keeps the least rate, or its call ends:
+//! 3. The node needs none of this memory, and answers or times out. A call whose client stalls is ended:
 //!    see `stall`. Calls that wait for other clients, such as `Lock`, hold nothing of any stage meanwhile.
 //!
 //! So the overdraft of the last stage comes back, and by induction that of each. The queue is fair, so every waiter
@@ -30,26 +30,27 @@ pub(super) const BLOCK_BYTES: usize = 8 * 1024;
 /// A connection that holds no more than this may use all that is free.
 pub(super) const LIGHT_BYTES: usize = 64 * 1024;
 
-/// No call waits for less than it takes itself.
+/// A call gets this much at a stage without waiting, because the waiting call would itself take as much memory.
 const NEGLIGIBLE_BYTES: usize = 2 * 1024;
 
 /// The eighths of the budget that only the first call of each connection may use.
 const FIRST_CALL_EIGHTHS: usize = 2;
 
-/// The claims that do not fit after which a release of memory stops searching a queue.
+/// A release of memory stops searching a queue after it has found this many claims that do not fit.
 const MISSES_MAX: usize = 16;
 
 const STAGES: usize = Stage::Backup as usize + 1;
 
-/// What a call waits for, in the order in which it may.
+/// What a call needs memory for. A call passes these stages in the order of their declaration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// The next part of its request.
     Upload,
     /// The decoded request, and its entry.
     Execution,
-    /// Instead of that, if it takes far more than its client has sent, as many small operations do. Such calls fill
-    /// a stage at little cost and keep it until their responses are read, so plain writes do not queue with them.
+    /// Replaces `Execution` for a request that takes far more memory than its client has sent, as a transaction of
+    /// many small operations does. Such calls fill a stage at little cost, and hold it until their responses are
+    /// read. They have their own stage so that plain writes do not queue behind them.
     Expansion,
     /// What its response is made from, such as a sorted list.
     Response,
@@ -151,11 +152,12 @@ impl MemoryBudget {
     }
 
     pub(super) fn resize(&self, bytes: usize) {
-        // No sum of the caps overflows.
+        // The upper bound keeps sums of the caps from overflowing.
         self.bytes.store(bytes.min(usize::MAX / 4), Relaxed);
     }
 
-    /// What is free below so many eighths of the bound. That shrinks once lasting state takes more than a budget.
+    /// The free bytes below so many eighths of the bound. The bound is the budget, and shrinks once lasting state
+    /// takes more than the budget.
     fn free(&self, eighths: usize) -> usize {
         let bytes = self.bytes();
         let bound = (2 * bytes).saturating_sub(self.used.lasting()).clamp(bytes / 4, bytes);
@@ -255,7 +257,8 @@ impl Account {
             || held + bytes <= budget.free(if held <= LIGHT_BYTES { 8 } else { eighths })
     }
 
-    /// Whether there is room for bytes that only save time. They leave the second half of the budget to others.
+    /// Whether there is room to keep bytes only to save time, as a cache does. They must leave half of the budget
+    /// free.
     pub fn has_room_to_keep(&self, bytes: usize) -> bool {
         self.has_room(4, bytes)
     }
