@@ -154,7 +154,7 @@ actions! {
     CopyDisk(these: Target) = "copy-disk _" | "keep _", on SIMULATED;
     /// Kill the process and replace its disk with the copy.
     RevertDisk(these: Target) = "revert-disk _" | "revert _", on SIMULATED;
-    /// Do that and start the process, once the cluster is at rest and has another voter.
+    /// Do `revert-disk` and `start`, once the cluster is at rest and has another voter.
     RevertDiskAtRest(this: Target) = "revert-disk-at-rest _", on AUTOPILOT;
     /// Let the clock run at this many thousandths of the normal speed: 500 to 1500.
     ClockSpeed(these: Target, per_mille: u64) = "clock-speed _ _" | "drift _ _", on CORE | WORLD;
@@ -214,19 +214,23 @@ actions! {
     StartNewHost = "start-new-host", on AUTOPILOT;
     /// Do `change-address`, and restart the neighbour at this member's old address.
     ReuseAddress(of: Target) = "reuse-address _", on AUTOPILOT;
-    /// Do `start-new-host` with a date so late that the archive seems silent. It restores that, or starts empty.
+    /// Do `start-new-host` with a date so late that the archive seems silent. The neighbour restores the archive,
+    /// or starts empty.
     StartSecondCluster = "start-second-cluster", on AUTOPILOT;
-    /// If that cluster serves, restart all members with its URL as their only peer. It must then stop serving.
+    /// If the cluster of `start-second-cluster` serves, restart all members with its URL as their only peer. That
+    /// second cluster must then stop serving.
     MoveToNeighbour = "move-to-neighbour", on AUTOPILOT;
-    /// Stop that cluster, and restart the members with their own URLs.
+    /// Stop the cluster of `start-second-cluster`, and restart the members with their own URLs.
     RevertMove = "revert-move", on AUTOPILOT;
-    /// Kill these members, give their hosts new names, and begin a rollout of those. A second time reverts it.
+    /// Kill these members, give their hosts new names, and roll the names out. A second `rename` brings the old
+    /// names back.
     Rename(these: Target) = "rename _", on AUTOPILOT;
     /// Run `member update` with the URL that the next `rename` gives to this member.
     UpdateMember(this: Target) = "update-member _", on AUTOPILOT;
     /// Restart these members without the autopilot, or with it again.
     ToggleAutopilot(these: Target) = "toggle-autopilot _", on AUTOPILOT;
-    /// Start a neighbour on this member's last `copy-disk`, with the flags of a move, until `heal`. It must not run.
+    /// Start a neighbour on this member's last `copy-disk`, with the flags of a move, until `heal`. The clone must
+    /// not start as a member.
     StartStaleClone(of: Target) = "start-stale-clone _", on AUTOPILOT;
 }
 

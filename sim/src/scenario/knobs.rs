@@ -60,18 +60,18 @@ macro_rules! knobs {
 knobs! {
     /// The seed of everything that the other knobs leave open.
     "seed", seed: u64 as u64 = 1, on EVERYWHERE;
-    /// Changes only the network's randomness: a shrunk scenario sends fewer messages, and so sees
-    /// different network delays.
+    /// A second seed, for the network alone. A shrunk scenario sends fewer messages and so gets other delays, and
+    /// another value may bring its failure back.
     "network", network: u64 as u64 = 0, on SIMULATED;
     /// Number of initial members.
     "members", members: u64 as u64 = 3, in 1..=32, on EVERYWHERE;
     /// Number of members that may be added later. Their numbers follow those of the initial ones.
     "spare", spare: u64 as u64 = 0, in 0..=32, on EVERYWHERE;
-    /// Whether those are shadows until they vote: 0 or 1.
+    /// Whether the `spare` members are shadows until they become voters: 0 or 1.
     "shadow", shadow: u64 as u64 = 0, in 0..=1, on CORE;
     /// Number of members, from `n1` on, that have the highest `--leader-priority`.
     "preferred", preferred: u64 as u64 = 0, in 0..=32, on EVERYWHERE;
-    /// Number of members, from the last initial one back, that have the lowest.
+    /// Number of members, from the last initial one back, that have the lowest `--leader-priority`.
     "tie-breakers", tie_breakers: u64 as u64 = 0, in 0..=32, on EVERYWHERE;
     /// Whether membership changes that could cost the quorum are refused: 0 or 1.
     "strict", strict: u64 as u64 = 1, on EVERYWHERE;
@@ -87,7 +87,7 @@ knobs! {
     "sessions", sessions: u64 as u64 = 0, in 0..=10_000, on WORLD | REAL;
     /// How long a watcher needs for a response before it reads the next one.
     "linger", linger: Duration as Duration = Duration::ZERO, on CORE | WORLD | REAL;
-    /// How often a watcher requests progress; with zero, now and then.
+    /// Time between a watcher's progress requests. With zero, it sends them only occasionally.
     "progress-poll", progress_poll: Duration as Duration = Duration::ZERO, on CORE;
     /// Number of keys that clients share.
     "keys", keys: u64 as u64 = 3, in 1..=1_000_000, on CORE | WORLD | REAL;
@@ -151,15 +151,14 @@ knobs! {
     "auth", auth: u64 as u64 = 0, in 0..=1, on AUTOPILOT;
     /// Share of requests to the archive's store that fail; half of them have an effect.
     "store-faults", store_faults: u64 as PerMille = 0, on CORE;
-    /// Share of requests at which that store loses objects, cuts one short, or does not store one that it
-    /// seems to have; with a `stranger`, also at which a copy of the cluster adds a log object to its
-    /// timeline.
+    /// Share of requests at which the archive's store loses objects, truncates one, or acknowledges one without
+    /// keeping it. With a `stranger`, a copy of the cluster may also add a log object to the timeline.
     "store-losses", store_losses: u64 as PerMille = 0, on CORE;
-    /// The kinds of requests that it refuses, as a sum: 1 listings, 2 writes, 4 deletions. With 8 it refuses
-    /// all but listings, and those are empty, as in a file share that is not mounted. With 16 it keeps only
-    /// half of each log object.
+    /// The kinds of requests that the archive's store refuses, as a sum of 1 for listings, 2 for writes and 4 for
+    /// deletions. With 8 it refuses all but listings, and those are empty, as in a file share that is not mounted.
+    /// With 16 it keeps only half of each log object.
     "store-refuses", store_refuses: u64 as u64 = 0, on CORE;
-    /// Share of an archiver's steps at which another cluster with the same id writes to that store.
+    /// Share of an archiver's steps at which another cluster with the same id writes to the archive's store.
     "stranger", stranger: u64 as PerMille = 0, on CORE;
     /// Share of cuts that refuse connections instead of dropping packets.
     "refuse", refuse: u64 as PerMille = 300, on SIMULATED;
@@ -167,11 +166,11 @@ knobs! {
     "batch", batch: u64 as PerMille = 0, on CORE;
     /// Mean pause between two requests of any kind and shape; zero means that there are none.
     "variety", variety: Duration as Duration = Duration::ZERO, on CORE;
-    /// Maximum size of a large key or value in those requests.
+    /// Maximum size of a large key or value in the requests of `variety`.
     "large", large: u64 as Size = 0, on CORE;
-    /// Share of their writes that are about more keys than one step handles.
+    /// Share of the writes of `variety` that touch more keys than one step handles.
     "bulk", bulk: u64 as PerMille = 0, on CORE;
-    /// The hundreds of keys that such a write puts.
+    /// Number of keys that a `bulk` write puts, in hundreds.
     "bulk-size", bulk_size: u64 as u64 = 3, on CORE;
     /// How long a member needs to read or write one version of a key.
     "work", work: Duration as Duration = Duration::ZERO, on CORE;

@@ -79,7 +79,7 @@ const MEMBER: &[Flag] = &[
         "URLs for the JSON gateway and the HTTP endpoints only; --listen-client-urls then serve \
          gRPC only.",
     ),
-    count("max-snapshots", "5", "Older checkpoints that stay on disk; 0 limits only their size."),
+    count("max-snapshots", "5", "Maximum checkpoints to keep; 0 limits only their size."),
     count("max-wals", "5", "Maximum number of older WAL files to keep; 0 keeps all."),
     switch("memory-mlock", "false", "Keeps the server's memory from being swapped out."),
     integer(
@@ -512,8 +512,9 @@ const OWN: &[Flag] = &[
     switch(
         "disconnect-clients",
         "false",
-        "Looks dead to clients while this member cannot serve, so that every client library fails over. \
-         Not for clients that can reach only this member. No effect with --redirect-clients=false.",
+        "Makes this member look dead while it cannot serve, so that every client library fails \
+         over. Leave it off if a client can reach only this member. It does nothing with \
+         --redirect-clients=false.",
     ),
     switch(
         "self-repair",
@@ -528,8 +529,9 @@ const OWN: &[Flag] = &[
     text(
         "etcd-rollback",
         "",
-        "Rollback mode: 3.5, 3.6 or 3.7 lets that etcd start on the data directory; off disables \
-         it. Persists across restarts. Enabled by a migration from etcd.",
+        "Version of etcd that must be able to start on the data directory: 3.5, 3.6, 3.7 or \
+         off. The directory remembers this rollback mode, and a migration from etcd turns it \
+         on.",
     ),
     text("way-back", "", "The older name of --etcd-rollback."),
     text(
@@ -564,7 +566,8 @@ const OWN: &[Flag] = &[
     count(
         "client-memory-bytes",
         "0",
-        "A quarter of --memory-limit-bytes, which replaces this flag.",
+        "Memory for requests, responses and events in transit. Prefer --memory-limit-bytes, \
+         which gives them a quarter of its value, and do not set both.",
     ),
     count(
         "memory-limit-bytes",
