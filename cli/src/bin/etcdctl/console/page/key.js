@@ -82,7 +82,7 @@ function showEditor(view, draft) {
   const actions = element("div", { className: "controls" },
     button("Save…", () => keep() && save(view, draft)),
     button("Format JSON", () => {
-      if (!isJson(editor.value)) throw new Error("This is not valid JSON object or list.");
+      if (!isJson(editor.value)) throw new Error("This is not a valid JSON object or list.");
       editor.value = formatted(editor.value);
       keep();
     }),
