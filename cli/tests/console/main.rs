@@ -165,7 +165,7 @@ fn the_page_shows_the_autopilot_from_before_the_founding() {
         places.waits_for(0, "to answer").await;
         let console = Console::at(places.addr(0), &[]);
         let mut page = Page::open(&program, &console.url).await;
-        for text in ["There is no cluster yet.", "to answer", "silent"] {
+        for text in ["No cluster answers.", "to answer", "silent"] {
             page.until(&shows("autopilot", text), true).await;
         }
         places.start(1);

@@ -104,7 +104,15 @@ impl fmt::Display for Wait {
                 "a larger size or other flags: this member's peer URL is not in the desired membership; \
                  add it to --autopilot-peers, or stop this member",
             ),
-            Wait::Admission => f.write_str("the leader to add this member: give all members the same --autopilot-peers"),
+            Wait::Admission => f.write_str(
+                "the leader to add this member: replacing a dead one takes 60 election timeouts, so restart no \
+                 other member meanwhile; if all are healthy, give them the same --autopilot-peers",
+            ),
+            Wait::Rollout([(one, size), (other, other_size)]) if size == other_size => write!(
+                f,
+                "the same peers in all members' flags: {one} and {other} list different URLs; give the new \
+                 flags to each member, and restart one at a time"
+            ),
             Wait::Rollout([(one, size), (other, other_size)]) => write!(
                 f,
                 "the same peers in all members' flags: {one} lists {size}, and {other} \

@@ -36,7 +36,7 @@ fn a_cluster_is_founded_when_all_are_there_in_whichever_order() {
             places.waits_for(first, &silent).await;
             assert!(places.answers(first, "/livez") && !places.answers(first, "/readyz"));
             let status = places.ctl(&[last, first], "autopilot status");
-            status.says(11, "There is no cluster yet.");
+            status.says(11, "No cluster answers.");
             status.says(11, &silent);
             places.ctl(&[first], "autopilot recover --yes").says(1, "no member with data");
             // The agreement survives a stop.

@@ -115,6 +115,12 @@ fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
 }
 
 #[test]
+fn flags_of_equal_size_are_said_to_differ_in_their_urls() {
+    let advice = Wait::Rollout([(url(1), 3), (url(4), 3)]).to_string();
+    assert!(advice.contains("m1 and m4 list different URLs"), "{advice}");
+}
+
+#[test]
 fn the_advice_of_each_wait_for_a_restore_leads_to_a_serving_cluster() {
     follow_all(stories! { RestoreWait:
         Unreadable(BackupPlace::Source, "mount it".into()) =>

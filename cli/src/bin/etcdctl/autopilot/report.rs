@@ -59,7 +59,7 @@ pub(crate) fn summary(page: &StatusPage) -> Vec<String> {
         None if page.cluster.is_empty() && has_damaged(page) => {
             String::from("No intact member answers.")
         }
-        None if page.cluster.is_empty() => String::from("There is no cluster yet."),
+        None if page.cluster.is_empty() => String::from("No cluster answers."),
         None => format!("{cluster} has no healthy quorum."),
         Some(0) => format!("{cluster} tolerates no failure."),
         Some(1) => format!("{cluster} tolerates 1 failure."),
