@@ -37,9 +37,13 @@ pub(crate) struct Engine {
     dir: TempDir,
 }
 
-/// Whether the images are built without the optimisation that ships: `KEEL_IMAGES=1`.
-fn is_quick() -> bool {
-    std::env::var("KEEL_IMAGES").is_ok_and(|value| value == "1")
+/// The build argument that tells `.ci/dist` how to make the programs.
+fn dist_argument() -> &'static str {
+    match std::env::var("KEEL_IMAGES").as_deref() {
+        Ok("1") => "DIST=--quick",
+        Ok("built") => "DIST=--built",
+        _ => "DIST=",
+    }
 }
 
 impl Engine {
@@ -123,8 +127,7 @@ impl Engine {
         let (base, dev) = (format!("BUILD_BASE={BUILD_BASE}"), format!("DEV_BASE={DEV_BASE}"));
         let root = root.display().to_string();
         let build = ["build", "--network=none", "--target", target, "--tag", image];
-        let how = if is_quick() { "DIST=--quick" } else { "DIST=" };
-        let bases = ["--build-arg", &base, "--build-arg", &dev, "--build-arg", how];
+        let bases = ["--build-arg", &base, "--build-arg", &dev, "--build-arg", dist_argument()];
         self.must(&[&build[..], more, &bases, &[&root]].concat());
     }
 
