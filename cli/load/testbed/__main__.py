@@ -70,7 +70,7 @@ def plan_endurance(options: argparse.Namespace) -> Iterator[runs.Experiment]:
 
 
 def plan_reads(options: argparse.Namespace) -> Iterator[runs.Experiment]:
-    (program,) = install.apiserver(options.cache)
+    (program,) = install.apiserver(options.cache, options.kubernetes)
     for size in options.members:
         yield reads.Experiment(program, size, options.seconds, options.rate)
 
@@ -120,6 +120,7 @@ def parser() -> argparse.ArgumentParser:
     it.set_defaults(plan=plan_reads)
     it.add_argument("--members", type=numbers, default="1,3", help="sizes of the clusters")
     it.add_argument("--rate", type=int, default=200, help="other writes per second")
+    it.add_argument("--kubernetes", default=install.KUBERNETES, help="the version of the API server")
 
     it = command("shadow", shadow.__doc__, seconds=20)
     it.set_defaults(plan=plan_shadow)

@@ -94,19 +94,19 @@ def kubernetes(cache: Path) -> list[str]:
     return [str(virtualenv(cache) / "bin/python"), "-B", str(APPS / "with_kubernetes.py")]
 
 
-def apiserver(cache: Path) -> list[str]:
+def apiserver(cache: Path, version: str = KUBERNETES) -> list[str]:
     # Kubernetes takes its libraries from folders that its module does not contain. They are published as v0.
-    fetch = f'cat "$(go list -m -f {{{{.GoMod}}}} k8s.io/kubernetes@{KUBERNETES})" >upstream.mod'
-    upstream = (build(cache / "kubernetes", {}, fetch) / "upstream.mod").read_text()
-    module = go_module(f"k8s.io/kubernetes {KUBERNETES}")
+    fetch = f'cat "$(go list -m -f {{{{.GoMod}}}} k8s.io/kubernetes@{version})" >upstream.mod'
+    upstream = (build(cache / f"kubernetes-{version}", {}, fetch) / "upstream.mod").read_text()
+    module = go_module(f"k8s.io/kubernetes {version}")
     for library in re.findall(r"(\S+) => \./staging", upstream):
-        module += f"replace {library} => {library} {KUBERNETES.replace('v1', 'v0')}\n"
+        module += f"replace {library} => {library} {version.replace('v1', 'v0')}\n"
     # It is not optimised, which saves minutes.
     script = (
         "CGO_ENABLED=0 go build -mod=mod '-gcflags=all=-N -l -dwarf=false' "
-        f"'-ldflags=-w -X k8s.io/component-base/version.gitVersion={KUBERNETES}' k8s.io/kubernetes/cmd/kube-apiserver"
+        f"'-ldflags=-w -X k8s.io/component-base/version.gitVersion={version}' k8s.io/kubernetes/cmd/kube-apiserver"
     )
-    return [str(build(cache / "apiserver", {"go.mod": module}, script) / "kube-apiserver")]
+    return [str(build(cache / f"apiserver-{version}", {"go.mod": module}, script) / "kube-apiserver")]
 
 
 PROGRAMS: dict[str, Callable[[Path], list[str]]] = {

@@ -1,4 +1,4 @@
-"""Consistent lists from kube-apiserver's cache, with and without writes to other keys."""
+"""Consistent reads from kube-apiserver's cache, with and without writes to other keys."""
 
 import json
 import os
@@ -29,23 +29,26 @@ CONNECTIONS = 16
 # A single writer would miss its rate where a put takes a few milliseconds.
 WRITERS = 4
 
-TABLE = Table("Consistent lists at kube-apiserver", ("members", "lists", "other writes"))
+TABLE = Table("Consistent reads at kube-apiserver", ("members", "reads", "other writes"))
 
 
 class Reader:
-    """Lists an empty namespace. Each pattern runs for some seconds, and returns its latencies."""
+    """Its lists are of an empty namespace. Each pattern runs for some seconds, and returns its latencies."""
 
     def __init__(self, sandbox: Sandbox) -> None:
         self.idle: LifoQueue[HTTPConnection] = LifoQueue()
         for _ in range(CONNECTIONS):
             self.idle.put(sandbox.enter_context(closing(frontends.connect_to_apiserver())))
             # Handshakes and first requests are not to be measured.
-            self.read(RESOURCES[self.idle.qsize() % len(RESOURCES)])
+            self.list_all(RESOURCES[self.idle.qsize() % len(RESOURCES)])
 
-    def read(self, resource: str) -> float:
+    def list_all(self, resource: str) -> float:
+        return self.read(f"/api/v1/namespaces/empty/{resource}")
+
+    def read(self, path: str) -> float:
         connection, start = self.idle.get(), time.monotonic()
         try:
-            request(connection, f"/api/v1/namespaces/empty/{resource}", None, frontends.APISERVER_HEADERS)
+            request(connection, path, None, frontends.APISERVER_HEADERS)
             return time.monotonic() - start
         finally:
             self.idle.put(connection)
@@ -54,23 +57,29 @@ class Reader:
         """The pause lets a write come between most lists. Without one, a list has nothing to wait for."""
         latencies, end = [], time.monotonic() + seconds
         while time.monotonic() < end:
-            latencies.append(self.read(RESOURCES[0]))
+            latencies.append(self.list_all(RESOURCES[0]))
             time.sleep(0.01)
         return latencies
 
     def at_random(self, seconds: float) -> list[float]:
         with ThreadPoolExecutor(CONNECTIONS) as pool:
-            return list(pool.map(self.read, (RESOURCES[0] for _ in poisson(30, seconds, seed=WRITERS))))
+            return list(pool.map(self.list_all, (RESOURCES[0] for _ in poisson(30, seconds, seed=WRITERS))))
+
+    def get_at_random(self, seconds: float) -> list[float]:
+        """From Kubernetes 1.38 on, the cache also serves single objects."""
+        with ThreadPoolExecutor(CONNECTIONS) as pool:
+            return list(pool.map(self.read, ("/api/v1/namespaces/default" for _ in poisson(30, seconds, seed=WRITERS))))
 
     def sporadically(self, seconds: float) -> list[float]:
         resources = cycle(RESOURCES)
-        return [self.read(next(resources)) for _ in arrivals(count(0, 1 / len(RESOURCES)), seconds)]
+        return [self.list_all(next(resources)) for _ in arrivals(count(0, 1 / len(RESOURCES)), seconds)]
 
 
 PATTERNS = {
-    "one after another": Reader.in_sequence,
-    "30 a second, at random": Reader.at_random,
-    "ten resources, each once a second": Reader.sporadically,
+    "one list after another": Reader.in_sequence,
+    "30 lists a second, at random": Reader.at_random,
+    "30 gets a second, at random": Reader.get_at_random,
+    "lists of ten resources, each once a second": Reader.sporadically,
 }
 
 
@@ -102,7 +111,7 @@ class Experiment:
                 columns = {
                     "median, ms": f"{1000 * statistics.median(latencies):.1f}",
                     "p90, ms": f"{1000 * sorted(latencies)[len(latencies) * 9 // 10]:.1f}",
-                    "API server's CPU per list, ms": f"{1000 * cpu / len(latencies):.1f}",
+                    "API server's CPU per read, ms": f"{1000 * cpu / len(latencies):.1f}",
                     "writes a second": f"{sum(writes) / self.seconds:.0f}",
                 }
                 row = (str(self.size), name, "yes" if rate else "no")
@@ -111,7 +120,7 @@ class Experiment:
 
 
 def write(member: cluster.Member, schedule: Iterator[None]) -> int:
-    """Writes past the API server, whose CPU time is then that of the lists. Returns the number of writes."""
+    """Writes past the API server, whose CPU time is then that of the reads. Returns the number of writes."""
     body, writes = json.dumps({"key": cluster.encode("/other"), "value": cluster.encode("value")}), 0
     with closing(HTTPConnection(member.address, cluster.CLIENT_PORT, timeout=5)) as connection:
         for _ in schedule:
