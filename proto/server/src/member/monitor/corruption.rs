@@ -44,7 +44,7 @@ impl Corruption {
         services: &Services,
         pilot: Option<&Pilot>,
     ) {
-        // It may make each voter hash its database. A shadow has cheaper comparisons.
+        // A shadow raises no alarm, and has comparisons of its own.
         if services.context().shadow().is_none() {
             self.host.spawn(self.clone().check_divergence(services.clone()));
         }

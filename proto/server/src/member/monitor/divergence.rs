@@ -7,18 +7,18 @@
 
 use super::corruption::Corruption;
 use crate::Services;
+use crate::member::links::member_list;
 use crate::peer::corruption::CorruptionChecker;
 use keel_core::{NodeId, View};
-use keel_host::{Host, Time, http1};
-use keel_wire::messages::members;
+use keel_host::{Host, Time};
 use std::time::Duration;
 
 /// The pause before each attempt at a linearizable read.
 const READ_PAUSE: Duration = Duration::from_millis(500);
 /// How long a peer may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
-/// The largest list of members, in bytes.
-const LIST_MAX: usize = 4 * 1024 * 1024;
+/// etcd is asked for a revision that is ahead by the writes of so many pauses.
+const LEAD_PAUSES: i64 = 4;
 
 /// What a peer has applied.
 #[derive(Debug)]
@@ -38,13 +38,14 @@ impl Corruption {
         for (id, member) in before.cluster.members.iter().filter(|(id, _)| **id != self.me.member) {
             for url in &member.peer_urls {
                 let asked =
-                    self.host.time().within(ANSWER_TIMEOUT, self.ask_state(*id, url, &before));
+                    self.host.time().within(ANSWER_TIMEOUT, self.ask_state(*id, url, &services));
                 if let Ok(Some(state)) = asked.await {
                     peers.push(state);
                     break;
                 }
             }
         }
+        self.logger.debug("asked the peers what they have applied", &[]);
         if peers.is_empty() {
             return;
         }
@@ -94,20 +95,41 @@ impl Corruption {
     }
 
     /// Asks a peer; `None` if it does not answer, or belongs to another cluster.
-    async fn ask_state(&self, id: NodeId, url: &str, mine: &View) -> Option<PeerState> {
-        // Only the revision in the answer counts, and this hash is the one that a peer has ready.
-        let next = mine.kv.revision() + 1;
-        let revision = match self.ask_at(id, url, mine.kv.compacted().max(1)).await {
-            Ok(answer) => answer.current_revision,
-            // The peer has compacted more. Only one that is ahead knows the next revision.
-            Err(_) => match self.ask_at(id, url, next).await {
-                Ok(answer) => answer.current_revision,
-                Err(error) if error.to_string().ends_with("has been compacted") => next,
-                Err(_) => return None,
-            },
+    async fn ask_state(&self, id: NodeId, url: &str, services: &Services) -> Option<PeerState> {
+        let report = member_list::ask_at(&self.host, url, ANSWER_TIMEOUT).await?;
+        let cluster = report.list.filter(|it| it.id == self.me.cluster)?;
+        let revision = match report.log {
+            Some(_) => self.ask_keel(id, url, services).await,
+            None => self.ask_etcd(id, url, services).await,
         };
-        let (_, list) =
-            http1::get(&self.host, url, "/members", LIST_MAX, ANSWER_TIMEOUT).await.ok()?;
-        Some(PeerState { id, revision, members: members::parse_list(&list)?.into_keys().collect() })
+        let members = cluster.members.into_keys().collect();
+        Some(PeerState { id, revision: revision.unwrap_or(0), members })
+    }
+
+    /// A revision that a keel member has reached. It serves writes while it hashes.
+    async fn ask_keel(&self, id: NodeId, url: &str, services: &Services) -> Option<i64> {
+        let mine = services.view().kv;
+        // Only the revision in the answer counts, and this hash is the one that a peer has ready.
+        match self.ask_at(id, url, mine.compacted().max(1)).await {
+            Ok(answer) => Some(answer.current_revision),
+            // The peer has compacted more. Only one that is ahead knows the next revision.
+            Err(_) => self.ask_if_reached(id, url, mine.revision() + 1).await,
+        }
+    }
+
+    /// A revision that an etcd member has reached, if it is ahead. It would stall its writes and read its whole
+    /// database for any revision that it has, so it is asked for one that a sound cluster has yet to reach.
+    async fn ask_etcd(&self, id: NodeId, url: &str, services: &Services) -> Option<i64> {
+        let earlier = services.view().kv.revision();
+        let now = self.read_linearizable(services).await.kv.revision();
+        self.ask_if_reached(id, url, now + 1 + (now - earlier) * LEAD_PAUSES).await
+    }
+
+    /// That revision or a later one, if the peer has reached it.
+    async fn ask_if_reached(&self, id: NodeId, url: &str, revision: i64) -> Option<i64> {
+        match self.ask_at(id, url, revision).await {
+            Ok(answer) => Some(answer.current_revision),
+            Err(error) => error.to_string().ends_with("has been compacted").then_some(revision),
+        }
     }
 }
