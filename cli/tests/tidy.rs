@@ -294,6 +294,7 @@ fn the_proxies_do_not_depend_on_the_server() {
 fn unsafe_stands_only_where_the_log_is_mapped_and_around_the_ring() {
     let allowed = [
         "cli/tools/src/name_service.rs",
+        "proto/process/src/freeze_guard.rs",
         "proto/storage/src/mapped.rs",
         "proto/storage/src/disk/map.rs",
         "proto/storage/src/disk/fault.rs",

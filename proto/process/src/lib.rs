@@ -7,6 +7,7 @@
 mod archive;
 mod clock;
 mod entropy;
+mod freeze_guard;
 mod memory_lock;
 mod password_threads;
 mod recorder;
@@ -15,6 +16,8 @@ mod setup;
 pub use archive::ObjectArchive;
 pub use clock::executor;
 pub use entropy::seed;
+#[doc(hidden)]
+pub use freeze_guard::FreezeGuard;
 pub use keel_machine::init_daemon::InitDaemon;
 pub use keel_machine::listen_address::{in_both_families, listen_address};
 pub use keel_machine::memory_limit::{budget_within, client_memory, current_budget};

@@ -8,10 +8,12 @@ use keel_host::{Logger, http1};
 use keel_runtime_tokio::ClientHost;
 use keel_server::Config;
 use keel_tools::exit::ExitError;
+use keel_tools::formats::human;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::urls::split_host_port;
 use std::io;
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 use tonic::Status;
 
@@ -43,7 +45,9 @@ pub(super) async fn check<'a>(
     let mut named = Vec::new();
     for address in &voters.addresses {
         let voter = voters.connect(address).await.map_err(failed(&address.url()))?;
-        named.push(check_voter(&voter, header.unwrap_or_default().cluster_id).await?);
+        let status = check_voter(&voter, header.unwrap_or_default().cluster_id).await?;
+        check_disk(&config.data_dir, &status)?;
+        named.push(status.header.unwrap_or_default().member_id);
     }
     check_place(&members, config, has_tried)?;
     // Any of them may come to send a snapshot.
@@ -56,8 +60,7 @@ pub(super) async fn check<'a>(
     Ok(Enrollment { voter, members })
 }
 
-/// Returns its member id.
-async fn check_voter(voter: &Voter<'_>, cluster: u64) -> Result<u64, String> {
+async fn check_voter(voter: &Voter<'_>, cluster: u64) -> Result<pb::StatusResponse, String> {
     let url = &voter.url;
     let status = voter.status_in(cluster).await.map_err(failed(url))?;
     if !matches!(minor(&status.version), Some((3, 5..=7))) {
@@ -67,7 +70,23 @@ async fn check_voter(voter: &Voter<'_>, cluster: u64) -> Result<u64, String> {
         return Err(format!("{url} reports {error:?}: resolve that before you add a shadow"));
     }
     voter.check_room(&status).await?;
-    Ok(status.header.unwrap_or_default().member_id)
+    Ok(status)
+}
+
+/// A shadow without room for a voter's database and its own copy would ask for snapshots in vain.
+fn check_disk(dir: &Path, voter: &pb::StatusResponse) -> Result<(), String> {
+    // The directory may not exist yet, and some file systems do not count their blocks.
+    let disk = Path::new(".").join(dir).ancestors().find_map(|it| rustix::fs::statvfs(it).ok());
+    let Some(disk) = disk.filter(|it| it.f_blocks > 0) else { return Ok(()) };
+    let free = i64::try_from(disk.f_bavail.saturating_mul(disk.f_frsize)).unwrap_or(i64::MAX);
+    let needed = voter.db_size.saturating_add(voter.db_size_in_use);
+    if free < needed {
+        let (dir, free, needed) = (dir.display(), human(free), human(needed));
+        return Err(format!(
+            "{dir} has {free} free, and the first snapshot alone needs {needed}: give the shadow a larger disk"
+        ));
+    }
+    Ok(())
 }
 
 fn check_place(members: &[pb::Member], config: &Config, has_tried: bool) -> Result<(), String> {
@@ -176,5 +195,19 @@ fn failed(url: &str) -> impl Fn(Status) -> String {
              --shadow-password-file gives root's access to it",
             status.message()
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_without_room_for_the_first_snapshot_is_refused() {
+        let check = |db_size| {
+            check_disk(Path::new("not/yet"), &pb::StatusResponse { db_size, ..Default::default() })
+        };
+        assert_eq!(check(0), Ok(()));
+        assert!(check(1 << 60).unwrap_err().ends_with("give the shadow a larger disk"));
     }
 }

@@ -14,7 +14,7 @@ const OPEN: &str = "shadow.json";
 const CLOSED: &str = "shadow-promoted.json";
 
 /// What a restart must not forget. Times are Unix seconds.
-#[derive(Debug, Default, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct TrialRecord {
     pub(super) joined_at: u64,

@@ -3,7 +3,7 @@
 use super::record::{TrialRecord, unix_seconds};
 use super::survey::ClusterSurvey;
 use super::trial::Trial;
-use keel_core::HealthCause;
+use keel_core::{HealthCause, NodeId};
 use keel_wire::messages::shadow::{ShadowReport, ShadowVerdict};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -69,8 +69,11 @@ impl Trial {
             let minutes = until.duration_since(Instant::now()).as_secs().div_ceil(60);
             format!("the end of a pause in {minutes} min, since {why}")
         });
+        let leader = (self.member.handle().status().leader == NodeId::NONE).then(|| {
+            String::from("a leader to connect: the voters must reach the shadow's peer URL, and trust its certificate")
+        });
         let all = [
-            pause,
+            pause.or(leader),
             (!survey.has_caught_up).then(|| String::from("the shadow to catch up with the leader")),
             (record.counts.passes == 0).then(|| String::from("the first pass over all keys")),
             self.comparison_error.borrow().as_ref().map(|why| format!("a comparison with {why}")),

@@ -4,6 +4,7 @@ use super::trial::Trial;
 use super::voters::{leads, metric, quota};
 use futures_util::future::join_all;
 use keel_core::View;
+use keel_core::members::minor;
 use keel_tools::connection::Address;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::shadow::MemberFigures;
@@ -45,7 +46,11 @@ impl Trial {
                     let answer = self.ask(voter, hashed).await;
                     answer.map_err(|status| format!("{}: {}", voter.url(), status.message()))
                 });
-            let survey = self.sum_up(&join_all(asked).await).await;
+            let answers = join_all(asked).await;
+            let survey = self.sum_up(&answers).await;
+            let versions = answers.iter().flatten().map(|it| &it.status.version);
+            let lowest = versions.filter(|it| minor(it).is_some()).min_by_key(|it| minor(it));
+            self.shadow.set_voters_version(lowest.filter(|_| !survey.has_caught_up).cloned());
             self.survey.replace(survey);
             self.save();
             tokio::time::sleep(self.interval).await;

@@ -6,6 +6,7 @@ use super::voters::{Voters, leads};
 use futures_util::future::select_ok;
 use keel_core::shadow::{SNAPSHOT_PERIOD, SNAPSHOTS_MAX, snapshot_delay};
 use keel_host::Logger;
+use keel_process::FreezeGuard;
 use keel_server::Config;
 use keel_server::api::shadow::{Shadow, ShadowEvent, ShadowMember};
 use keel_tools::exit::ExitError;
@@ -20,6 +21,8 @@ use tokio::time::timeout;
 
 /// How often the voters' quotas are checked during a snapshot.
 const ROOM_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the process may be frozen during a snapshot. The leader would wait for ever.
+const FREEZE_MAX: Duration = Duration::from_secs(15);
 
 /// What the tasks of that thread share.
 pub(super) struct Trial {
@@ -97,16 +100,7 @@ impl Trial {
             self.publish();
             let Ok(Some(event)) = timeout(self.interval, events.recv()).await else { continue };
             match event {
-                ShadowEvent::SnapshotOffered(answer) => match self.admit_snapshot().await {
-                    Err((length, why)) if !self.is_needed() => self.pause_for(length, why),
-                    _ => {
-                        self.shadow.resume();
-                        let (permit, revoked) = oneshot::channel();
-                        // The leader may have given up.
-                        let _ = answer.send(revoked);
-                        spawn_local(Rc::clone(self).supervise_snapshot(permit));
-                    }
-                },
+                ShadowEvent::SnapshotOffered(answer) => self.answer_offer(answer).await,
                 ShadowEvent::V2Data(path) => self.update(|record| record.v2_path = path),
                 ShadowEvent::Skipped(count) => {
                     self.update(|record| record.entries_skipped += count)
@@ -127,8 +121,29 @@ impl Trial {
             && self.record.borrow().unreadable_entry.is_none()
     }
 
+    async fn answer_offer(self: &Rc<Self>, answer: oneshot::Sender<oneshot::Receiver<()>>) {
+        let guard = FreezeGuard::new(FREEZE_MAX).inspect_err(|error| {
+            let fields = [("error", error.to_string().into())];
+            self.logger.warn("no timer guards this snapshot: do not suspend the shadow", &fields);
+        });
+        if let Err((length, why)) = self.admit_snapshot().await
+            && !self.is_needed()
+        {
+            return self.pause_for(length, why);
+        }
+        self.shadow.resume();
+        let (permit, revoked) = oneshot::channel();
+        // The leader may have given up.
+        let _ = answer.send(revoked);
+        let trial = Rc::clone(self);
+        spawn_local(async move {
+            trial.supervise_snapshot(permit).await;
+            drop(guard);
+        });
+    }
+
     /// Revokes the permit of a transfer that takes the leader near its quota.
-    async fn supervise_snapshot(self: Rc<Self>, mut permit: oneshot::Sender<()>) {
+    async fn supervise_snapshot(&self, mut permit: oneshot::Sender<()>) {
         while timeout(ROOM_INTERVAL, permit.closed()).await.is_err() {
             if matches!(self.check_leaders_room().await, Some(Err(_))) && !self.is_needed() {
                 return;
@@ -156,7 +171,7 @@ impl Trial {
             .await
             .unwrap_or_else(unknown)
             .map_err(|why| (self.interval, why))?;
-        let (mut record, now) = (self.record.borrow_mut(), unix_seconds());
+        let (mut record, now) = (self.record.borrow().clone(), unix_seconds());
         let delay = snapshot_delay(&record.snapshots_begun, now);
         if !delay.is_zero() {
             let advice = "check its disk, memory and network";
@@ -170,7 +185,9 @@ impl Trial {
         }
         record.snapshots_begun.push(now);
         record.counts.snapshots += 1;
-        RecordFile::of(&self.config.data_dir).write(&record).map_err(|why| (self.interval, why))
+        RecordFile::of(&self.config.data_dir).write(&record).map_err(|why| (self.interval, why))?;
+        self.record.replace(record);
+        Ok(())
     }
 
     fn pause_for(&self, length: Duration, why: String) {

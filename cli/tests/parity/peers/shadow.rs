@@ -73,6 +73,14 @@ fn plant_difference(shadow: &mut Server) {
     shadow.respawn();
 }
 
+async fn peer_headers(etcd: &Server) -> String {
+    let header = retry(etcd.endpoint(), &pb::StatusRequest {}).await.header.expect("it has one");
+    format!(
+        "X-Etcd-Cluster-ID: {:x}\r\nX-Server-Version: 3.7.0\r\nX-Min-Cluster-Version: 3.0.0\r\n",
+        header.cluster_id
+    )
+}
+
 fn post(addr: &str, path: &str, headers: &str, body: &str) -> String {
     let head = format!("POST {path} HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\n{headers}");
     http_exchange(addr, &format!("{head}Content-Length: {}\r\n\r\n{body}", body.len()))
@@ -83,13 +91,20 @@ fn post(addr: &str, path: &str, headers: &str, body: &str) -> String {
 fn a_shadow_reports_a_difference_of_which_etcd_never_hears() {
     with_each_release(async |release, minor| {
         let dir = temp_dir();
-        let checks = match minor {
-            "3.5" => {
-                ["--experimental-corrupt-check-time=1s", "--experimental-initial-corrupt-check"]
-            }
-            _ => ["--corrupt-check-time=1s", "--feature-gates=InitialCorruptCheck=true"],
+        let checks: &[&str] = match minor {
+            "3.5" => &[
+                "--experimental-corrupt-check-time=1s",
+                "--experimental-compact-hash-check-time=1s",
+                "--experimental-compact-hash-check-enabled",
+                "--experimental-initial-corrupt-check",
+            ],
+            _ => &[
+                "--corrupt-check-time=1s",
+                "--compact-hash-check-time=1s",
+                "--feature-gates=InitialCorruptCheck=true,CompactHashCheck=true",
+            ],
         };
-        let flags = [&checks[..], &small(minor), &["--log-level=warn"]].concat();
+        let flags = [checks, &small(minor), &["--log-level=info"]].concat();
         let mut etcd = start("etcd", &release.etcd, dir.path(), &flags).await;
         outrun_log(&etcd).await;
         let revision = put(etcd.endpoint(), "planted", "original").await;
@@ -97,6 +112,7 @@ fn a_shadow_reports_a_difference_of_which_etcd_never_hears() {
         let mut shadow = Server::spawn(shadow_of(&etcd, dir.path()).with_flags(&[rollback]));
         let id = ready(&shadow).await.member_id;
         compact_until(&etcd, &shadow, |it| it.counts.hashes_compared).await;
+        etcd.wait_for_log("successfully checked hash on whole cluster").await;
         ready(&shadow).await;
         let read = pb::RangeRequest { serializable: true, ..get_request("planted") };
         assert!(call(shadow.endpoint(), &read).await.is_err(), "it serves no application");
@@ -105,6 +121,9 @@ fn a_shadow_reports_a_difference_of_which_etcd_never_hears() {
         plant_difference(&mut shadow);
         report(&shadow, "it finds the key", |it| it.first_difference.is_some()).await;
         compact_until(&etcd, &shadow, |it| it.counts.hashes_different).await;
+        let rounds = || etcd.log().matches("finished compaction hash check").count();
+        let before = rounds();
+        until("etcd has checked the last compaction", async || rounds() > before + 1).await;
         shadow.respawn().wait_for_page("/metrics", "keel_shadow_blockers 2").await;
         let screen = shadow.ctl().run("shadow status --dial-timeout=60s --command-timeout=60s");
         let line = format!("planted, written at revision {revision}: its value differs");
@@ -124,9 +143,9 @@ fn a_shadow_reports_a_difference_of_which_etcd_never_hears() {
 fn a_shadow_makes_no_voter_hash_and_becomes_a_member_in_place() {
     with_peers(async |release| {
         let dir = temp_dir();
-        let etcd = start("etcd", &release.etcd, dir.path(), &[]).await;
-        let members =
-            async || retry(etcd.endpoint(), &pb::MemberListRequest::default()).await.members;
+        let mut etcd = start("etcd", &release.etcd, dir.path(), &[]).await;
+        let endpoint = etcd.endpoint().to_owned();
+        let members = async || retry(&endpoint, &pb::MemberListRequest::default()).await.members;
         let launch = shadow_of(&etcd, dir.path());
         let alias = etcd.peer().replace("127.0.0.1", "http://localhost");
         for (flag, line) in [
@@ -159,7 +178,15 @@ fn a_shadow_makes_no_voter_hash_and_becomes_a_member_in_place() {
         put(shadow.endpoint(), "after", "promotion").await;
         until("it is listed", async || members().await.iter().any(|it| it.name == "shadow")).await;
         shadow.launch.extra.clear();
+        shadow.launch.add_flags(&["--log-level=debug"]);
+        // etcd forgets the hashes that it has stored.
+        shadow.kill();
+        assert!(!etcd.page("/metrics").contains("etcd_network_snapshot_send_success{"));
+        etcd.respawn();
         shadow.revive().await;
+        etcd.ready().await;
+        shadow.wait_for_log("asked the peers what they have applied").await;
+        assert!(etcd.page("/metrics").contains("etcd_mvcc_hash_rev_duration_seconds_count 0"));
         assert_eq!(get(shadow.endpoint(), "after").await.as_deref(), Some("promotion"));
         assert!(!etcd.page("/metrics").contains("etcd_network_snapshot_send_success{"));
 
@@ -176,15 +203,19 @@ fn a_shadow_disowns_no_voter_and_limits_snapshots_across_restarts() {
         let etcd = start("etcd", &release.etcd, dir.path(), &[]).await;
         let mut shadow = Server::spawn(shadow_of(&etcd, dir.path()));
         ready(&shadow).await;
-        let header =
-            retry(etcd.endpoint(), &pb::StatusRequest {}).await.header.expect("it has one");
-        let headers = format!(
-            "X-Etcd-Cluster-ID: {:x}\r\nX-Server-Version: 3.7.0\r\nX-Min-Cluster-Version: 3.0.0\r\n",
-            header.cluster_id
-        );
+        let headers = peer_headers(&etcd).await;
         let stray = raftpb::Message { to: Some(1), ..Default::default() }.encode_to_vec();
         let response = post(shadow.peer(), "/raft", &headers, &String::from_utf8_lossy(&stray));
         assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+
+        // As on a full disk, it cannot write its record. The snapshot that it refuses then does not count.
+        let draft = shadow.data_dir().join("shadow.tmp");
+        until("no draft is in the way", async || fs::create_dir(&draft).is_ok()).await;
+        assert!(post(shadow.peer(), "/raft/snapshot", &headers, "").starts_with("HTTP/1.1 503"));
+        files::remove_dir_all(draft);
+        let passes = ready(&shadow).await.counts.passes;
+        let later = report(&shadow, "it goes on", |it| it.counts.passes > passes).await;
+        assert_eq!(later.counts.snapshots, 0);
 
         for status in ["400", "400", "400", "503"] {
             ready(shadow.respawn()).await;
@@ -192,6 +223,44 @@ fn a_shadow_disowns_no_voter_and_limits_snapshots_across_restarts() {
             assert_eq!(response.split(' ').nth(1), Some(status), "{response}");
         }
         shadow.wait_for_page(REPORT_PATH, "3 snapshots in an hour").await;
+    });
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_shadow_that_freezes_during_a_snapshot_is_killed() {
+    use rustix::process::Signal;
+    use std::io::Write;
+    use std::net::TcpStream;
+    use std::os::unix::process::ExitStatusExt;
+
+    with_peers(async |release| {
+        let dir = temp_dir();
+        let etcd = start("etcd", &release.etcd, dir.path(), &[]).await;
+        let mut shadow = Server::spawn(shadow_of(&etcd, dir.path()));
+        ready(&shadow).await;
+        let headers = peer_headers(&etcd).await + "Host: shadow\r\nContent-Length: 1000\r\n";
+        let mut transfer = TcpStream::connect(shadow.peer()).expect("it listens");
+        write!(transfer, "POST /raft/snapshot HTTP/1.1\r\n{headers}\r\n").expect("it reads");
+        report(&shadow, "the snapshot has begun", |it| it.counts.snapshots > 0).await;
+        shadow.signal(Signal::STOP);
+        assert_eq!(shadow.ended().await.signal(), Some(libc::SIGKILL));
+    });
+}
+
+#[test]
+fn a_shadow_is_silent_while_the_leader_cannot_dial_it() {
+    with_peers(async |release| {
+        let dir = temp_dir();
+        let etcd = start("etcd", &release.etcd, dir.path(), &small("3.7")).await;
+        outrun_log(&etcd).await;
+        let elsewhere = format!("--listen-peer-urls=http://{}", free_addr());
+        let mut shadow = Server::spawn(shadow_of(&etcd, dir.path()).with_flags(&[elsewhere]));
+        let found = report(&shadow, "it has asked the voter", |it| !it.members.is_empty()).await;
+        assert!(found.waiting_for[0].starts_with("a leader to connect"), "{found:?}");
+        assert!(!etcd.page("/metrics").contains("etcd_network_snapshot_send_failures{"));
+        shadow.launch.extra.pop();
+        ready(shadow.respawn()).await;
     });
 }
 
@@ -261,5 +330,10 @@ fn a_shadow_reports_v2_data_and_outlives_a_v2_write() {
         report(&shadow, "it has caught up", |it| it.counts.passes > 0).await;
         post(etcd.endpoint(), "/v2/keys/new?value=1", "", "");
         shadow.wait_for_page(REPORT_PATH, "the log has a v2 write").await;
+        // It would miss a downgrade now, and must not hold back its end.
+        until("it reports the voter's version", async || {
+            http_get(shadow.peer(), "/version").is_some_and(|it| it.contains(r#"server":"3.5."#))
+        })
+        .await;
     });
 }

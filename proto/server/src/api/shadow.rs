@@ -17,6 +17,7 @@ pub struct Shadow(Arc<ShadowState>);
 struct ShadowState {
     events: mpsc::UnboundedSender<ShadowEvent>,
     report: Mutex<ShadowReport>,
+    voters_version: Mutex<Option<String>>,
     /// Whether it ignores raft's messages, so that the leader takes it for stopped. Only the trial ends a pause.
     is_paused: AtomicBool,
     is_promoted: AtomicBool,
@@ -62,13 +63,23 @@ impl Shadow {
     #[must_use]
     pub fn new() -> (Shadow, mpsc::UnboundedReceiver<ShadowEvent>) {
         let (events, receiver) = mpsc::unbounded_channel();
-        let (report, is_paused, is_promoted) = Default::default();
-        (Shadow(Arc::new(ShadowState { events, report, is_paused, is_promoted })), receiver)
+        let (report, voters_version, is_paused, is_promoted) = Default::default();
+        let state = ShadowState { events, report, voters_version, is_paused, is_promoted };
+        (Shadow(Arc::new(state)), receiver)
     }
 
     /// Replaces the report.
     pub fn publish(&self, report: ShadowReport) {
         *self.report() = report;
+    }
+
+    /// Sets the lowest version that a voter runs, while the shadow is too far behind to learn of a downgrade.
+    pub fn set_voters_version(&self, version: Option<String>) {
+        *self.0.voters_version.lock().unwrap_or_else(PoisonError::into_inner) = version;
+    }
+
+    pub(crate) fn voters_version(&self) -> Option<String> {
+        self.0.voters_version.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Ends a pause.

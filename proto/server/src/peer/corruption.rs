@@ -22,11 +22,19 @@ use tonic::Status;
 
 /// The page that returns hashes.
 pub const PATH: &str = "/members/hashkv";
+/// The largest request for a hash, in bytes.
+pub(crate) const HASH_REQUEST_MAX: usize = 64 * 1024;
 
 /// The body of a request for the hash at a revision.
 #[must_use]
 pub fn hash_request_body(revision: i64) -> Bytes {
     format!("{{\"revision\":{revision}}}").into()
+}
+
+/// Parses the body of a request.
+pub(crate) fn requested_revision(body: &[u8]) -> Option<i64> {
+    let json: Value = serde_json::from_slice(body).ok()?;
+    Some(json.get("revision").and_then(Value::as_i64).unwrap_or(0))
 }
 
 /// A member's response.
@@ -36,6 +44,22 @@ pub struct HashResponse {
     pub current_revision: i64,
     /// The hash at the requested revision.
     pub hash: Hash,
+}
+
+impl HashResponse {
+    pub(crate) fn json(&self) -> String {
+        let mut json = format!("{{\"header\":{{\"revision\":{}}}", self.current_revision);
+        for (name, value) in [
+            ("hash", i64::from(self.hash.hash)),
+            ("compact_revision", self.hash.compacted),
+            ("hash_revision", self.hash.revision),
+        ] {
+            if value != 0 {
+                json.push_str(&format!(",\"{name}\":{value}"));
+            }
+        }
+        json + "}"
+    }
 }
 
 /// Parses a response; zero fields may be missing.

@@ -21,7 +21,10 @@ impl<H> Driver<H> {
     pub(super) fn is_taken_by_shadow(&self, input: &PeerInput) -> bool {
         let Some(shadow) = &self.shadow else { return false };
         match input {
-            PeerInput::Message { .. } => shadow.is_paused(),
+            // A leader that hears the shadow but cannot dial it would begin a snapshot at each heartbeat.
+            PeerInput::Message { from, .. } => {
+                shadow.is_paused() || self.links.awaits_stream(*from)
+            }
             // Another member would end here. A shadow stays, to report it.
             PeerInput::Unreadable { index, why, .. } => {
                 shadow.pause_for(ShadowEvent::Unreadable(format!("entry {}: {why}", index.0)));

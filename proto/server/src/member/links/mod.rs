@@ -94,6 +94,14 @@ pub struct PeerLinks<H> {
     routes: SharedRoutes,
 }
 
+impl<H> PeerLinks<H> {
+    /// Whether this is a known peer that has no stream of messages open.
+    pub(super) fn awaits_stream(&self, peer: NodeId) -> bool {
+        let link = self.links.get(&peer);
+        link.is_some_and(|link| link.messages.as_ref().is_none_or(mpsc::Sender::is_closed))
+    }
+}
+
 impl<H: Host> PeerLinks<H> {
     /// No links, except for the members that are known beforehand.
     pub fn new(

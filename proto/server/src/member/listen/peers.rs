@@ -134,8 +134,8 @@ impl PeerServices {
         host.spawn(calls);
         let time = host.time().clone();
         let date = Box::new(move || format_timestamp(time.unix()));
-        let answers =
-            peer::PeerServer::new(me, services, introduced, inputs, date).reporting(version);
+        let answers = peer::PeerServer::new(me.clone(), services, introduced, inputs, date)
+            .reporting(version);
         let service = BoxedService::new(move |request| {
             let log = (request.uri().path() == MEMBERS_PATH).then(|| log_state(&handle));
             let answers = answers.clone();
@@ -147,7 +147,7 @@ impl PeerServices {
                 response
             }
         });
-        shadow_port::guard(service, services.context(), host.time().clone())
+        shadow_port::guard(service, services.context(), host.runtime.clone(), me)
     }
 }
 

@@ -2,51 +2,64 @@
 //!
 //! | what it withholds | what etcd would do with it |
 //! |---|---|
-//! | a hash | raise `CORRUPT`, or refuse to start |
+//! | a hash, unless it is the leader's too | raise `CORRUPT`, or refuse to start |
 //! | its list of members, which may be stale | refuse to join |
 //! | the statuses 403 and 410 | take itself for removed, and exit |
 //! | the version of its rollback mode | hold back the cluster's version |
 
 use crate::api::shadow::{Shadow, ShadowEvent};
 use crate::api::{RequestBody, ServiceContext, VERSION, page_response};
+use crate::member::monitor::corruption::Corruption;
 use crate::member::service::BoxedService;
-use crate::peer::headers;
+use crate::peer::corruption::{self, HASH_REQUEST_MAX, HashResponse};
+use crate::peer::headers::{self, PeerIdentity};
 use crate::peer::snapshot::{self, SnapshotHead};
 use http::{Request, Response, StatusCode};
-use http_body_util::{BodyExt, Either};
+use http_body_util::{BodyExt, Either, Limited};
+use keel_core::Keys;
+use keel_core::command::Range;
 use keel_core::members::{Cluster, minor};
 use keel_core::shadow::transfer_timeout;
-use keel_host::{Logger, Time};
+use keel_host::{AnyHost, Host, Logger, Time};
 use keel_wire::files::v2_data;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 use tokio::sync::oneshot;
 use tonic::body::Body;
+
+/// How long the leader may take to confirm a hash that it has stored.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Stands before the service for peers while the member is a shadow.
 pub(super) fn guard(
     service: BoxedService,
     context: Arc<ServiceContext>,
-    time: impl Time,
+    host: AnyHost,
+    me: PeerIdentity,
 ) -> BoxedService {
     if context.shadow().is_none() {
         return service;
     }
     let service = service.into_handler();
+    let peers = Corruption { host, me, logger: context.info.logger.clone() };
     BoxedService::for_clients(move |request, client| {
-        let (service, context, time) = (service.clone(), Arc::clone(&context), time.clone());
+        let (service, context, peers) = (service.clone(), Arc::clone(&context), peers.clone());
         async move {
             let serve = |request| service(request, client);
             let Some(shadow) = context.shadow() else { return serve(request).await };
-            let version = neutral_version(&context.handle.latest().cluster).to_owned();
+            let version = shadow
+                .voters_version()
+                .unwrap_or_else(|| neutral_version(&context.handle.latest().cluster).to_owned());
             let is_from_cluster =
                 headers::cluster(request.headers()) == Some(context.info.cluster_id);
             let response = match request.uri().path() {
                 "/version" => Some(context.version_page(&version)),
+                corruption::PATH => confirmed_hash(&context, &peers, request).await,
                 snapshot::PATH if !is_from_cluster => None,
                 snapshot::PATH => {
-                    receive_snapshot(shadow, &time, &context.info.logger, request, serve).await
+                    receive_snapshot(shadow, peers.host.time(), &peers.logger, request, serve).await
                 }
                 path if path.starts_with("/raft") => Some(serve(request).await),
                 _ => None,
@@ -70,6 +83,36 @@ fn refusal() -> Response<Body> {
 fn neutral_version(cluster: &Cluster) -> &str {
     let is_reached = cluster.target().is_some_and(|it| minor(it) == minor(&cluster.version));
     if is_reached { &cluster.version } else { VERSION }
+}
+
+/// The hash of the latest compaction, if that is requested and the leader has the same right now. So it tells no
+/// voter anything that the leader would not.
+///
+/// etcd repeats the check of a compaction until all members have answered, and a voter that has restarted meanwhile
+/// hashes its whole database each time.
+async fn confirmed_hash(
+    context: &ServiceContext,
+    peers: &Corruption,
+    request: Request<RequestBody>,
+) -> Option<Response<Body>> {
+    let body = Limited::new(request.into_body(), HASH_REQUEST_MAX).collect().await.ok()?;
+    let revision = corruption::requested_revision(&body.to_bytes())?;
+    let (view, leader) = (context.handle.latest(), context.handle.status().leader);
+    let hash = *view.kv.compaction_hashes().last().filter(|it| it.revision == revision)?;
+    // Without keys it differs from one that a periodic check has computed just before the compaction.
+    if view.kv.page(&Range { revision, ..Range::of(Keys::All) }, None, 1).ok()?.records.is_empty() {
+        return None;
+    }
+    for url in &view.cluster.members.get(&leader)?.peer_urls {
+        let asked = peers.ask_at(leader, url, revision);
+        if let Ok(Ok(theirs)) = peers.host.time().within(CONFIRMATION_TIMEOUT, asked).await {
+            // A later revision than the voter's own would raise the alarm.
+            let json = HashResponse { current_revision: revision, hash }.json();
+            let is_equal = (theirs.hash.hash, theirs.hash.compacted) == (hash.hash, hash.compacted);
+            return is_equal.then(|| page_response(StatusCode::OK, "application/json", json));
+        }
+    }
+    None
 }
 
 /// Takes a snapshot for as long as the trial admits it, and it arrives fast enough.

@@ -3,6 +3,7 @@
 use super::PeerServerState;
 use super::bodies::{JSON, RequestError, TEXT, collect};
 use crate::api::{CallerIdentity, page_response};
+use crate::peer::corruption::{self, HASH_REQUEST_MAX, HashResponse};
 use crate::peer::headers;
 use crate::peer::snapshot::SnapshotBody;
 use http::{HeaderMap, Request, Response, StatusCode};
@@ -15,9 +16,6 @@ use keel_wire::messages::{members, refusal};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::StdError;
-
-/// The largest request for a hash, in bytes.
-const HASH_REQUEST_MAX: usize = 64 * 1024;
 
 impl PeerServerState {
     /// Promotes a learner for the client whose token is in the headers.
@@ -119,24 +117,13 @@ impl PeerServerState {
         }
         let bad = || RequestError::new(StatusCode::BAD_REQUEST, "error unmarshalling request");
         let body = collect(request, HASH_REQUEST_MAX).await.ok_or_else(bad)?;
-        let json: serde_json::Value = serde_json::from_slice(&body).map_err(|_| bad())?;
-        let revision = json.get("revision").and_then(serde_json::Value::as_i64).unwrap_or(0);
+        let revision = corruption::requested_revision(&body).ok_or_else(bad)?;
         let hash = self.shared.hash_kv_at(revision).await.map_err(|status| {
             let text = status.message().trim_start_matches("etcdserver: ").to_owned();
             RequestError::new(StatusCode::BAD_REQUEST, text)
         })?;
-        let now = self.shared.handle.latest().kv.revision();
-        let mut answer = format!("{{\"header\":{{\"revision\":{now}}}");
-        for (name, value) in [
-            ("hash", i64::from(hash.hash)),
-            ("compact_revision", hash.compacted),
-            ("hash_revision", hash.revision),
-        ] {
-            if value != 0 {
-                answer.push_str(&format!(",\"{name}\":{value}"));
-            }
-        }
-        Ok(page_response(StatusCode::OK, JSON, answer + "}"))
+        let current_revision = self.shared.handle.latest().kv.revision();
+        Ok(page_response(StatusCode::OK, JSON, HashResponse { current_revision, hash }.json()))
     }
 }
 
