@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Runs the `sh` blocks of the manual as they are printed, against the faults of stories.sh.
+# In the tutorial and the runbooks, each must print what the `text` block after it shows, or nothing if there is none.
 #
 #   run.sh PROGRAMS [STORY...]      PROGRAMS is the folder of etcd, etcdctl and etcdutl
 #
 # Each story has its own network, mounts and processes, so the manual's ports and paths touch nothing outside.
-# Without STORY, all run side by side, and then no block may be left that none has run.
+# Without STORY, all run side by side, and then no block may be left that none has run or compared.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
 root=$(realpath "$here/../../../..")
@@ -15,53 +16,78 @@ fail() {
   exit 1
 }
 
-# Prints HEADING, a tab and the line, for each line of a page's `sh` blocks.
-commands() {
-  awk '/^```/ { fence = fence ? "" : $0; next }
-    !fence && sub(/^#+ /, "") { heading = $0 }
-    fence == "```sh" { print heading "\t" $0 }' "$root/docs/$1.md"
+# Lists the blocks of $page: the line of the opening fence, the language and the heading, with tabs between them.
+blocks() {
+  awk -v OFS='\t' 'sub(/^ *```/, "") { inside = !inside; if (inside) print NR, ($0 ? $0 : "none"), heading; next }
+    !inside && sub(/^#+ /, "") { heading = $0 }' "$root/docs/$page.md"
 }
 
-# Puts the commands under a heading of $page into the file `section`.
+# Prints the block of $page that opens at a line, and records that a story has used it.
+take_block() {
+  awk -v start="$1" 'NR > start { if (/^ *```/) exit; print }' "$root/docs/$page.md"
+  echo "$page:$1" >>"$WORK/../covered"
+}
+
+# Puts the block that opens at a line into the file `commands`, and the output that the page gives for it into `shown`.
 load() {
-  loaded_at=$SECONDS
-  echo "--- ${SECONDS}s $page: $1"
-  commands "$page" | sed -n "s/^$1\t//p" >"$WORK/section"
-  [ -s "$WORK/section" ] || fail "$page has no commands under '$1'"
-  echo "$page: $1" >>"$WORK/../covered"
+  local next
+  take_block "$1" >"$WORK/commands"
+  next=$(blocks | awk -v start="$1" 'previous == start && $2 == "text" { print $1 } { previous = $1 }')
+  if [ "$next" ]; then take_block "$next"; fi >"$WORK/shown"
 }
 
-printed() {
-  local pattern
-  for pattern; do grep --quiet --extended-regexp -- "$pattern" "$WORK/output" || return; done
-}
+shows_output() { [[ $page != guides/* ]]; }
+is_as_shown() { ! shows_output || "$WORK/compare.sh" "$WORK/shown" "$WORK/output" >"$WORK/difference"; }
 
 # Tries again until the story's time is up.
 eventually() { until "$@"; do sleep 0.5; done; }
 
-# run HEADING [PATTERN...]: once, in this shell. Each command must succeed, and the output must have each pattern.
-run() {
-  load "$1"
-  # shellcheck source=/dev/null
-  source "$WORK/section" >"$WORK/output" 2>&1
-  printed "${@:2}" || fail "the output lacks one of: ${*:2}"
-  cat "$WORK/output"
-}
-
-# attempt OPTION [PATTERN...]: with +e, commands may fail, but not for their usage.
+# attempt OPTION: with +e, commands may fail, but not for their usage.
 # A dead member costs a whole timeout, so that starts short, and grows for the sake of a busy machine.
 attempt() {
-  local limit=$((2 + (SECONDS - loaded_at) / 10))s
-  ETCDCTL_COMMAND_TIMEOUT=$limit ETCDCTL_DIAL_TIMEOUT=$limit bash "$1" "$WORK/section" >"$WORK/output" 2>&1 || [ "$1" = +e ] || return
-  if printed 'unknown (shorthand )?(flag|command)|: (command )?not found'; then fail "a command is wrong"; fi
-  printed "${@:2}"
+  local limit=$((2 + (SECONDS - began_at) / 10))s
+  ETCDCTL_COMMAND_TIMEOUT=$limit ETCDCTL_DIAL_TIMEOUT=$limit bash "$1" "$WORK/commands" >"$WORK/output" 2>&1 || [ "$1" = +e ] || return
+  if grep --extended-regexp 'unknown (shorthand )?(flag|command)|: (command )?not found' "$WORK/output"; then fail "a command is wrong"; fi
+  is_as_shown
 }
 
-# diagnose HEADING PATTERN...: until the output shows the fault.
-diagnose() { load "$1" && eventually attempt +e "${@:2}" && cat "$WORK/output"; }
+# The three ways to run a block. One that changes something runs once, in this shell, and each command must succeed.
+once() {
+  # shellcheck source=/dev/null
+  source "$WORK/commands" >"$WORK/output" 2>&1
+  is_as_shown || fail "the page shows another output"
+}
 
-# verify HEADING [PATTERN...]: until each command succeeds, too.
-verify() { load "$1" && eventually attempt -e "${@:2}" && cat "$WORK/output"; }
+# One that only looks is repeated until the cluster has got there. So a page must show a state that lasts.
+until_shown() { eventually attempt +e; }
+until_successful() { eventually attempt -e; }
+
+# follow HEADING WAY...: runs each block under a heading of $page in its way. The last way applies to all that remain.
+follow() {
+  local heading=$1 began_at=$SECONDS block_starts block_start
+  block_starts=$(blocks | awk -F '\t' -v heading="$heading" '$2 == "sh" && $3 == heading { print $1 }')
+  [ "$block_starts" ] || fail "$page has no commands under '$heading'"
+  : >"$WORK/transcript"
+  for block_start in $block_starts; do
+    [ $# = 1 ] || shift
+    echo "--- ${SECONDS}s $page.md:$block_start: $heading"
+    load "$block_start"
+    "$1"
+    tee --append "$WORK/transcript" <"$WORK/output"
+  done
+}
+
+diagnose() { follow "$1" until_shown; }
+verify() { follow "$1" until_successful; }
+
+# run HEADING [PATTERN...]: the patterns are for the guides, which show no output.
+run() {
+  local pattern
+  follow "$1" once
+  for pattern in "${@:2}"; do
+    grep --quiet --extended-regexp -- "$pattern" "$WORK/transcript" || fail "the output lacks $pattern"
+  done
+}
 
 # The hosts, on a bridge. Each has its own /etc and /var/lib, and all share /mnt.
 create_hosts() {
@@ -100,7 +126,7 @@ play() {
     touch "$WORK/bin/${program##*/}"
     mount --bind "$program" "$WORK/bin/${program##*/}"
   done
-  cp --recursive "$root/docs" "$WORK"
+  cp --recursive "$root/docs" "$here"/{compare.sh,varies.sed} "$WORK"
   root=$WORK
   cd "$WORK/admin"
   export PATH=$WORK/bin:$PATH TMPDIR=$WORK ETCDCTL_COMMAND_TIMEOUT=30s ETCDCTL_DIAL_TIMEOUT=30s
@@ -115,7 +141,7 @@ isolate() {
   mkdir "$work"
   env --ignore-environment PATH="$PATH:/usr/sbin" WORK="$work" timeout --foreground --signal KILL "${KEEL_STORY_SECONDS:-900}" \
     unshare --map-root-user --net --mount-proc --pid --fork --kill-child "$0" --play "$@" >"$work/log" 2>&1 </dev/null && return
-  { echo "FAILED: $2" && tail --lines 20 "$work/output" "$work"/*/*log; } >>"$work/log" 2>&1
+  { echo "FAILED: $2"; cat "$work/difference"; tail --lines 20 "$work/output" "$work"/*/*log; } >>"$work/log" 2>&1
   return 1
 }
 
@@ -123,9 +149,10 @@ isolate() {
 check_coverage() {
   cd "$root/docs"
   for file in getting-started/tutorial.md guides/{production-cluster,backup,changing-hosts}.md runbooks/*.md; do
-    commands "${file%.md}" | cut --fields 1 | uniq | while read -r heading; do
-      [ "$heading" = 'With the chart' ] || grep --quiet --line-regexp --fixed-strings "${file%.md}: $heading" "$top/covered" ||
-        fail "no story runs '$heading' of $file"
+    page=${file%.md}
+    blocks | while read -r start language heading; do
+      if [ "$language" = sh ]; then [ "$heading" != 'With the chart' ] || continue; else shows_output || continue; fi
+      grep --quiet --line-regexp --fixed-strings "$page:$start" "$top/covered" || fail "no story checks the block at $file:$start"
     done
   done
 }
@@ -148,7 +175,7 @@ if [ "$1" = --play ]; then
 fi
 programs=$(realpath "$1")
 stories=("${@:2}")
-[ $# -gt 1 ] || stories=(tutorial with_autopilot without_autopilot either_way changing_hosts)
+[ $# -gt 1 ] || stories=(comparison tutorial with_autopilot without_autopilot either_way changing_hosts)
 top=$(mktemp --directory)
 trap 'rm -rf "$top"' EXIT
 for story in "${stories[@]}"; do isolate "$programs" "$story" || touch "$top/failed" & done

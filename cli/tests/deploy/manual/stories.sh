@@ -1,15 +1,37 @@
 # What run.sh plays: each step causes a fault, follows a page, and checks the result.
 # shellcheck shell=bash disable=SC2034,SC2154
 
+matches() { "$WORK/compare.sh" <(printf '%b' "$1") <(printf '%b' "$2") >/dev/null; }
+accepts() { matches "$@" || fail "'$1' does not match '$2'"; }
+refuses() { ! matches "$@" || fail "'$1' matches '$2'"; }
+
+# The other stories would not notice a comparison that accepts too much.
+comparison() {
+  accepts 'Member f0f92d99677353f: 8.2 kB' 'Member 1a147ce6336081c1: 913 B'
+  accepts '│ a │ 9 │\n│ b │ 9 │' '│ b │ 10 │\n│ a │  9 │'
+  accepts '…\na … d\n…' 'first\nsecond\na b c d'
+  refuses 'a…d' 'a\nd'
+  refuses '…\nhealthy' unhealthy
+  refuses … anything
+  refuses '' Error
+  refuses OK 'OK\nOK'
+  refuses 'OK\nOK' OK
+  refuses 'red\nblue' 'blue\nred'
+  refuses 'Deleted.' 'Deleted?'
+  refuses 'keys put back: 2' 'keys put back: 0'
+  refuses '│ etcd-1 │ false │' '│ etcd-2 │ false │'
+  refuses '│ etcd-1 │ false │' '│ etcd-1 │ true │'
+}
+
 tutorial() {
   page=getting-started/tutorial
   # The programs are built already.
   cargo() { [ "$*" = 'build --bin etcd --bin etcdctl --bin etcdutl' ]; }
   run Build
-  run 'Start a cluster'
-  run 'Write and read' '^blue$' '^red$'
-  run 'Lose a member' '^large$'
-  run 'Undo a deletion' '^2$' '^blue$' '^large$'
+  follow 'Start a cluster' once until_successful
+  run 'Write and read'
+  run 'Lose a member'
+  run 'Undo a deletion'
   run Stop
 }
 
@@ -80,9 +102,9 @@ has_greeting() { [ "$(ETCDCTL_ENDPOINTS=https://$1:2379 etcdctl get /app/greetin
 # exports HOST PATTERN. The dashboard is checked against all that this has seen.
 exports() { curl --silent "http://$1:2381/metrics" | grep ^keel_ | tee --append "$WORK/metrics" | grep "$2" >/dev/null; }
 
-# The page's verification passes, and rightly so.
+# recovered [WAY...]: the page's verification passes, and rightly so. The ways are for its first blocks.
 recovered() {
-  verify Verify "$@"
+  follow Verify "$@" until_successful
   eventually etcdctl put /probe "$page"
   for host in "${hosts[@]}"; do eventually has_greeting "$host"; done
   eventually exports etcd-0 ^keel_member_health
@@ -143,7 +165,7 @@ no_leader() {
   page=runbooks/no-leader
   redirect_clients
   crash etcd-1 etcd-2
-  diagnose Check 'no leader' '^inactive'
+  diagnose Check
   eventually pile_up_writes
   run Fix
   recovered
@@ -152,15 +174,15 @@ no_leader() {
 lost_quorum() {
   page=runbooks/lost-quorum
   wipe etcd-1 etcd-2
-  diagnose Check 'no leader' 'Snapshot saved'
+  diagnose Check
   run "$mode"
-  recovered 'etcd-0.*false' 'etcd-1.*false' 'etcd-2.*false'
+  recovered
 }
 
 lost_member() {
   page=runbooks/sick-member
   wipe etcd-2
-  diagnose Check 'Failed .*etcd-2'
+  diagnose Check
   run "$mode"
   recovered
 }
@@ -179,10 +201,10 @@ corruption() {
   page=runbooks/corruption
   ssh etcd-2 'rm -rf /var/lib/etcd/data/member.damaged-*'
   raise_corrupt_alarm
-  diagnose Check alarm:CORRUPT HASH
+  diagnose Check
   run "$mode"
   eventually ssh etcd-2 test -d /var/lib/etcd/data/member.damaged-1
-  recovered
+  recovered until_successful once
 }
 
 salvage() {
@@ -205,8 +227,8 @@ full_disk() {
   page=runbooks/full-disk
   ssh etcd-2 fallocate --length 100M /var/lib/etcd/data/member.damaged-1/filler
   eventually shrink_disk
-  diagnose Check 'the disk is full' member.damaged-1
-  run "$mode"
+  diagnose Check
+  if [ "$mode" = 'With the autopilot' ]; then follow "$mode" until_successful once; else run "$mode"; fi
   recovered
   ssh etcd-2 mount --options-mode ignore --options remount,size=1g /var/lib
 }
@@ -218,7 +240,7 @@ full_quota() {
   page=runbooks/full-quota
   for fix in Compact 'Or raise the quota'; do
     until overfill; do :; done
-    diagnose Check alarm:NOSPACE history
+    diagnose Check
     run "$fix"
     recovered
   done
@@ -228,7 +250,7 @@ full_quota() {
 # To the member, an OOM kill is a SIGKILL.
 out_of_memory() {
   page=runbooks/out-of-memory
-  diagnose Check '^keel_client_memory_bytes' etcd-2
+  diagnose Check
   crash etcd-2
   run Fix
   recovered
@@ -238,7 +260,7 @@ expired_certificate() {
   page=runbooks/expired-certificate
   openssl req -new -key etcd-2.key -subj /CN=member -addext subjectAltName=DNS:etcd-2 |
     openssl x509 -req -copy_extensions copy -CA ca.crt -CAkey ca.key -days 0 | ssh etcd-2 'cat >/etc/etcd/etcd-2.crt'
-  diagnose Check 'will expire'
+  diagnose Check
   while ETCDCTL_COMMAND_TIMEOUT=2s ETCDCTL_DIAL_TIMEOUT=2s has_greeting etcd-2; do sleep 0.5; done
   run Fix
   recovered
@@ -249,12 +271,12 @@ restore() {
   export archive=file:///mnt/backups/etcd
   verify 'The archive is behind'
   etcdctl del /app/ --prefix
-  verify Check 'deleted +"/app/greeting"' --revision=
+  verify Check
   read -r line revision < <(tail -1 "$WORK/output" | sed -E 's/.*--line=(\S+) --revision=(\S+).*/\1 \2/')
   run 'Put keys back'
-  recovered hello
+  recovered
   etcdctl del /app/ --prefix
   run 'Restore the cluster'
   run "$mode"
-  recovered hello
+  recovered
 }
