@@ -1,6 +1,6 @@
 """Runs other projects' test suites on keel's programs, and compares the results with expected.toml.
 
-Exits with 0 if all is as expected, with 1 if not, and with 3 if a valid run had too weak a load or fault.
+Exits with 0 if all is as expected, with 1 if not, and with 3 if a test needed a retry or had too weak a load or fault.
 """
 
 import argparse
@@ -9,21 +9,15 @@ import re
 import shutil
 import subprocess
 import sys
-import tempfile
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from build import PROGRAMS, WORK, Build, build
+from build import WORK, Build, build
+from launch import ISOLATED, PROGRAMS, launch
 from suites import SUITES
 from verdicts import Verdict, expectations, is_within, judge
-
-# All tests use the same ports, so each gets a network. Its PID namespace ends the servers that it leaves behind.
-ISOLATED = (
-    *("setpriv", "--pdeathsig=KILL", "unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child"),
-    *("sh", "-c", 'ip link set lo up && exec "$@"', "sh"),
-)
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -33,6 +27,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--run", default="", metavar="REGEX", help="only the tests whose names match")
     parser.add_argument("--rounds", type=int, default=1, help="how often each test runs")
     parser.add_argument("--jobs", type=int, default=1, help="how many tests run at once")
+    parser.add_argument("--retry", action="store_true", help="run each test with an unexpected result again, alone")
     arguments = parser.parse_args()
     if min(arguments.rounds, arguments.jobs) < 1:
         parser.error("--rounds and --jobs must be at least 1")
@@ -47,43 +42,42 @@ def parse_arguments() -> argparse.Namespace:
     return arguments
 
 
-def list_tests(built: Build) -> list[str]:
+def list_tests(built: Build, keel: Path, results: Path) -> list[str]:
     suite = built.suite
-    tests = list(suite.tests) or subprocess.check_output([built.test_program, "-test.list=^Test"], text=True).split()
+    tests = list(suite.tests)
+    if not tests:
+        # Kubernetes' tests start a server even for this.
+        listing = launch(built, "-test.list=^Test", keel, results)
+        tests = [test for test in re.findall(r"(?m)^Test\w*$", listing.log) if re.match(suite.only, test)]
+        if listing.status or not tests:
+            sys.exit(f"cannot list the tests of {suite.name}: see {results / 'log'}")
     for name in expectations(suite):
         if not any(is_within(name, test) for test in tests):
             sys.exit(f"{suite.name} has no {name}: remove it from expected.toml")
     return tests
 
 
-def run_test(built: Build, test: str, results: Path) -> Verdict:
-    """Runs one test and prints its verdict. Its log, and any report of a failure, go to the new folder `results`."""
-    results.mkdir(parents=True)
-    log = results / "log"
+def run_test(built: Build, test: str, keel: Path, results: Path) -> Verdict:
     pattern = "/".join(f"^{re.escape(part)}$" for part in test.split("/"))
-    flags = ["-test.v", "-test.timeout=15m", f"-test.run={pattern}", f"-bin-dir={built.programs}"]
-    env = {name: os.environ[name] for name in ("PATH", "ETCD_RUNTIME", "EXPECT_DEBUG") if name in os.environ}
-    with tempfile.TemporaryDirectory() as scratch, log.open("w") as output:
-        done = subprocess.run(
-            [*ISOLATED, built.test_program, *flags],
-            cwd=built.source / built.suite.package,
-            env={**env, **built.suite.env, "TMPDIR": scratch, "RESULTS_DIR": str(results)},
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            check=False,
-        )
-    verdict, line = judge(built.suite, test, done.returncode, log.read_text(errors="replace"))
-    hint = f"  see {log}\n" if verdict is Verdict.UNEXPECTED else ""
+    verdict, line = judge(built.suite, test, launch(built, f"-test.run={pattern}", keel, results))
+    hint = f"  see {results / 'log'}\n" if verdict is Verdict.UNEXPECTED else ""
     print(f"{verdict:20} {line}\n{hint}", end="", flush=True)
     return verdict
 
 
-def run_suite(built: Build, arguments: argparse.Namespace, results: Path) -> Counter[Verdict]:
-    tests = list(filter(arguments.run.search, list_tests(built))) * arguments.rounds
+def run_suite(built: Build, arguments: argparse.Namespace, results: Path) -> tuple[Counter[Verdict], list[str]]:
+    """Returns the count of each final verdict, and the tests that were retried."""
+    keel = arguments.programs
+    tests = list(filter(arguments.run.search, list_tests(built, keel, results / "list"))) * arguments.rounds
     folders = [results / f"{number}-{test.replace('/', '-')}" for number, test in enumerate(tests, 1)]
     with ThreadPoolExecutor(arguments.jobs) as pool:
-        return Counter(pool.map(lambda test, folder: run_test(built, test, folder), tests, folders))
+        verdicts = list(pool.map(lambda test, folder: run_test(built, test, keel, folder), tests, folders))
+    retried = []
+    for index, test in enumerate(tests):
+        if verdicts[index] is Verdict.UNEXPECTED and arguments.retry and not built.suite.random:
+            verdicts[index] = run_test(built, test, keel, folders[index] / "retry")
+            retried.append(test)
+    return Counter(verdicts), retried
 
 
 def main() -> int:
@@ -91,20 +85,22 @@ def main() -> int:
     if subprocess.run([*ISOLATED, "true"], check=False).returncode:
         sys.exit("cannot create namespaces: allow unprivileged user namespaces, or run as root")
     results = WORK / "results" / f"{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
-    total = Counter[Verdict]()
+    total, retries, summary = Counter[Verdict](), 0, []
     for suite in SUITES:
         if arguments.suite and suite.name not in arguments.suite:
             continue
         folder = results / suite.name
-        folder.mkdir(parents=True)
         print(f"{suite.name}, of {suite.module.path} {suite.module.version}, logs to {folder}", flush=True)
-        verdicts = run_suite(build(suite, arguments.programs, folder / "bin"), arguments, folder)
+        verdicts, retried = run_suite(build(suite), arguments, folder)
         counts = ", ".join(f"{count} {verdict}" for verdict, count in verdicts.most_common())
-        print(f"{suite.name}: {counts or 'no test matches'}\n", flush=True)
+        summary.append(f"{suite.name}: {counts or 'no test matches'}")
+        summary.extend(f"  after a retry of {test}" for test in retried)
         total += verdicts
+        retries += len(retried)
+    print("", *summary, sep="\n")
     if not total or total[Verdict.UNEXPECTED]:
         return 1
-    return 3 if total[Verdict.SLOW] or total[Verdict.KEPT_UP] else 0
+    return 3 if retries or total[Verdict.SLOW] or total[Verdict.KEPT_UP] else 0
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
-"""Builds a suite's test program, and the folder of programs that it starts."""
+"""Builds a suite's test program, and the releases of etcd that run beside keel."""
 
 import json
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -9,11 +10,10 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from suites import ETCD_SERVER, ETCD_VERSION, Module, Suite
+from suites import ETCD_SERVER, KUBERNETES, Module, Suite
 
-ROOT = Path(__file__).resolve().parents[2]
-WORK = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "tmp/upstream"
-PROGRAMS = ("etcd", "etcdctl", "etcdutl")
+HERE = Path(__file__).resolve().parent
+WORK = Path(os.environ.get("CARGO_TARGET_DIR", HERE.parents[1] / "target")).resolve() / "tmp/upstream"
 
 
 @dataclass(frozen=True)
@@ -21,62 +21,81 @@ class Build:
     suite: Suite
     source: Path
     test_program: Path
-    programs: Path
+    # The server of etcd's that the suite needs, if any.
+    etcd: Path | None
 
 
-def build(suite: Suite, keel: Path, programs: Path) -> Build:
-    """Builds a suite, and fills the new folder `programs` from the folder `keel`."""
+def build(suite: Suite) -> Build:
     folder = checkout(suite.module)
     test_program = folder / f"{Path(suite.package).name}.test"
-    go(folder, "test", "-c", "-vet=off", f"-o={test_program}", f"{suite.module.path}/{suite.package}")
-    programs.mkdir()
-    if suite.etcds:
-        go(folder, "build", "-o=etcd", ETCD_SERVER)
-        write_mixed_server(programs / "etcd", keel / "etcd", folder / "etcd", suite.etcds)
-    for name in PROGRAMS:
-        if not (programs / name).exists():
-            (programs / name).symlink_to(keel / name)
-    return Build(suite, folder / "source", test_program, programs)
+    go(suite.module, "test", "-c", "-vet=off", *suite.module.flags, f"-o={test_program}", suite.package)
+    source = Path(go(suite.module, "list", "-find", "-f={{.Dir}}", suite.package).strip())
+    return Build(suite, source, test_program, build_etcd(suite.beside) if suite.beside else None)
+
+
+@cache
+def build_etcd(module: Module) -> Path:
+    program = checkout(module) / "etcd"
+    go(module, "build", *module.flags, f"-o={program}", ETCD_SERVER)
+    return program
+
+
+def folder_of(module: Module) -> Path:
+    return WORK / module.path.replace("/", "-")
 
 
 @cache
 def checkout(module: Module) -> Path:
-    """Makes a Go module that depends on an edited copy of `module`, which is in its folder `source`."""
-    folder = WORK / module.path.replace("/", "-")
-    source = folder / "source"
+    """Makes a Go module that depends on `module`."""
+    folder = folder_of(module)
+    start_module(folder, "upstream")
+    original = Path(json.loads(go(module, "mod", "download", "-json", f"{module.path}@{module.version}"))["Dir"])
+    if module is KUBERNETES:
+        replace_libraries(module, original)
+        replace_embedded_server(module)
+    go(module, "get", f"{module.path}@{module.version}", *module.pins)
+    if module.edits:
+        replace_with_edited_copy(module, original)
+    return folder
+
+
+def start_module(folder: Path, name: str) -> None:
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / "go.mod").write_text(f"module {name}\n\ngo 1.26\n")
+
+
+def replace_libraries(module: Module, original: Path) -> None:
+    """Kubernetes takes its libraries from folders that its module lacks. They are published as v0."""
+    version = module.version.replace("v1", "v0")
+    libraries = re.findall(r"(\S+) => \./staging", (original / "go.mod").read_text())
+    go(module, "mod", "edit", *(f"-replace={library}={library}@{version}" for library in libraries))
+
+
+def replace_embedded_server(module: Module) -> None:
+    server = folder_of(module) / "server"
+    start_module(server, ETCD_SERVER)
+    shutil.copytree(HERE / "embed", server / "embed", dirs_exist_ok=True)
+    go(module, "mod", "edit", f"-replace={ETCD_SERVER}=./server")
+
+
+def replace_with_edited_copy(module: Module, original: Path) -> None:
+    source = folder_of(module) / "source"
     shutil.rmtree(source, ignore_errors=True)
-    source.mkdir(parents=True)
-    (folder / "go.mod").write_text("module upstream\n\ngo 1.26\n")
-    go(folder, "get", f"{module.path}@{module.version}", f"{ETCD_SERVER}@{ETCD_VERSION}")
-    original = json.loads(go(folder, "mod", "download", "-json", module.path))["Dir"]
     subprocess.run(["cp", "-RT", "--no-preserve=mode", original, source], check=True)
     for edit in module.edits:
         text = (source / edit.file).read_text()
         if edit.old not in text:
             raise SystemExit(f"{edit.file} of {module.version} lacks `{edit.old}`: update the edit in suites.py")
         (source / edit.file).write_text(text.replace(edit.old, edit.new, 1))
-    go(folder, "mod", "edit", f"-replace={module.path}=./source")
-    return folder
+    go(module, "mod", "edit", f"-replace={module.path}=./source")
 
 
-def write_mixed_server(script: Path, keel: Path, etcd: Path, etcds: int) -> None:
-    """Picks the server by the member's number. etcd's own way of mixing leaves most clusters unmixed."""
-    script.write_text(f"""#!/bin/sh
-case $1 in
-  --name=*-test-[0-{etcds - 1}]) exec {shlex.quote(str(etcd))} "$@" ;;
-  --name=*-test-[0-9] | --version) exec {shlex.quote(str(keel))} "$@" ;;
-esac
-echo "expected the name of a member, not $1" >&2
-exit 1
-""")
-    script.chmod(0o755)
-
-
-def go(folder: Path, *arguments: str) -> str:
+def go(module: Module, *arguments: str) -> str:
     """Runs Go with the flags of our own tests, whose compiled packages it then shares."""
     flags = f"{os.environ.get('GOFLAGS', '')} -mod=mod -buildvcs=false -gcflags=all=-dwarf=false -ldflags=-w"
-    env = os.environ | {"GOFLAGS": flags, "GOGC": "400"}
-    done = subprocess.run(["go", *arguments], cwd=folder, env=env, capture_output=True, text=True, check=False)
+    env = os.environ | {"GOFLAGS": flags, "GOGC": "400"} | ({} if module.cgo else {"CGO_ENABLED": "0"})
+    command = ["go", *arguments]
+    done = subprocess.run(command, cwd=folder_of(module), env=env, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise SystemExit(f"go {shlex.join(arguments)} failed:\n{done.stdout}{done.stderr}")
+        raise SystemExit(f"{shlex.join(command)} failed:\n{done.stdout}{done.stderr}")
     return done.stdout

@@ -2,6 +2,8 @@
 
 import re
 import tomllib
+from collections.abc import Iterable
+from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
 
@@ -10,8 +12,18 @@ from suites import NO_LAG, TOO_SLOW, Suite
 EXPECTED = tomllib.loads(Path(__file__).with_name("expected.toml").read_text())
 
 
+@dataclass(frozen=True)
+class Run:
+    """What a process that ran one test left behind."""
+
+    status: int
+    log: str
+    started_keel: bool
+
+
 class Verdict(StrEnum):
     PASSED = "passed"
+    UNRELATED = "passed without keel"
     FAILED = "failed as expected"
     SKIPPED = "skipped as expected"
     SLOW = "valid but too slow"
@@ -28,19 +40,45 @@ def is_within(name: str, test: str) -> bool:
     return f"{name}/".startswith(f"{test}/")
 
 
-def judge(suite: Suite, test: str, status: int, log: str) -> tuple[Verdict, str]:
-    """The verdict on a process that ran one test, and a line that explains it."""
+def expand(pattern: str, names: Iterable[str]) -> list[str]:
+    """The names that match, where `*` stands for any text. A pattern without a match stays, and so lacks a result."""
+    expression = ".*".join(map(re.escape, pattern.split("*")))
+    return [name for name in names if re.fullmatch(expression, name)] or [pattern]
+
+
+def outcomes_of(test: str, log: str) -> dict[str, str]:
+    """Go passes a test whose subtests all skip themselves. Here it counts as skipped."""
     reported = re.findall(r"--- (PASS|FAIL|SKIP): (\S+) \(", log)
     outcomes = {name: outcome for outcome, name in reported if is_within(name, test)}
+    if outcomes.get(test) == "PASS" and {outcome for name, outcome in outcomes.items() if name != test} == {"SKIP"}:
+        return {test: "SKIP"}
+    return outcomes
+
+
+def symptoms(suite: Suite, test: str) -> list[str]:
+    """The texts in a log which show that a test fails or skips for the listed reasons."""
+    groups = EXPECTED.get(suite.name, [])
+    return [group["log"] for group in groups if any(is_within(name, test) for name in group["tests"])]
+
+
+def judge(suite: Suite, test: str, run: Run) -> tuple[Verdict, str]:
+    """The verdict on a run, and a line that explains it."""
+    status, log = run.status, run.log
+    outcomes = outcomes_of(test, log)
     if test not in outcomes or (status != 0 and outcomes[test] != "FAIL"):
         return Verdict.UNEXPECTED, f"{test} gave {outcomes.get(test, 'no result')}, and the exit status {status}"
-    expected = {name: outcome for name, outcome in expectations(suite).items() if is_within(name, test)}
+    listed = {pattern: outcome for pattern, outcome in expectations(suite).items() if is_within(pattern, test)}
+    expected = {name: outcome for pattern, outcome in listed.items() for name in expand(pattern, outcomes)}
     if found := differences(outcomes, expected):
         return Verdict.UNEXPECTED, "; ".join(found)
+    if missing := [symptom for symptom in symptoms(suite, test) if symptom not in log]:
+        return Verdict.UNEXPECTED, f"{test} gave the listed result without logging {missing}"
     if outcomes[test] != "PASS":
         return Verdict.FAILED if outcomes[test] == "FAIL" else Verdict.SKIPPED, test
     if missing := [proof for proof in suite.proofs if proof not in log]:
         return Verdict.UNEXPECTED, f"{test} passed without logging {missing}"
+    if not run.started_keel:
+        return Verdict.UNRELATED, test
     # The only subtest of a robustness scenario names the fault that it drew.
     subtests = [name for name in outcomes if name != test]
     name = subtests[0] if len(subtests) == 1 else test
