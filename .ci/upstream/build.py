@@ -49,14 +49,20 @@ def checkout(module: Module) -> Path:
     """Makes a Go module that depends on `module`."""
     folder = folder_of(module)
     start_module(folder, "upstream")
-    original = Path(json.loads(go(module, "mod", "download", "-json", f"{module.path}@{module.version}"))["Dir"])
+    original = download(module, f"{module.path}@{module.version}")
     if module is KUBERNETES:
         replace_libraries(module, original)
         replace_embedded_server(module)
     go(module, "get", f"{module.path}@{module.version}", *module.pins)
     if module.edits:
         replace_with_edited_copy(module, original)
+    if module is KUBERNETES:
+        link_api_fixtures(module)
     return folder
+
+
+def download(module: Module, query: str) -> Path:
+    return Path(json.loads(go(module, "mod", "download", "-json", query))["Dir"])
 
 
 def start_module(folder: Path, name: str) -> None:
@@ -64,11 +70,22 @@ def start_module(folder: Path, name: str) -> None:
     (folder / "go.mod").write_text(f"module {name}\n\ngo 1.26\n")
 
 
+def library_version(module: Module) -> str:
+    return module.version.replace("v1", "v0")
+
+
 def replace_libraries(module: Module, original: Path) -> None:
     """Kubernetes takes its libraries from folders that its module lacks. They are published as v0."""
-    version = module.version.replace("v1", "v0")
+    version = library_version(module)
     libraries = re.findall(r"(\S+) => \./staging", (original / "go.mod").read_text())
     go(module, "mod", "edit", *(f"-replace={library}={library}@{version}" for library in libraries))
+
+
+def link_api_fixtures(module: Module) -> None:
+    """A test reads the fixtures of this library from its place in Kubernetes' repository."""
+    link = folder_of(module) / "source/staging/src/k8s.io/api"
+    link.parent.mkdir(parents=True, exist_ok=True)
+    link.symlink_to(download(module, f"k8s.io/api@{library_version(module)}"))
 
 
 def replace_embedded_server(module: Module) -> None:

@@ -78,6 +78,8 @@ ETCD_TESTS = Module(
         Edit("e2e/main_test.go", "v == 0 &&", "false &&"),
         # This finds the host's address by its route to the internet, which the test's network lacks.
         Edit("e2e/utils.go", "8.8.8.8", HOST),
+        # The blackhole cuts a member off only once its peers have opened their streams, and keel is ready before that.
+        Edit("e2e/http_health_check_test.go", "proxy.BlackholeTx()", "time.Sleep(5*time.Second); proxy.BlackholeTx()"),
         # keel refuses to start if its two copies differ. To test the checks between members, keep only the corrupt one.
         Edit("e2e/corrupt_test.go", '"time"', '"os"; "time"'),
         *2 * [Edit("e2e/corrupt_test.go", f"{CORRUPT}\n", f"{CORRUPT}; {CHOOSE_ETCDS_COPY}\n")],

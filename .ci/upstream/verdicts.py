@@ -70,7 +70,7 @@ def judge(suite: Suite, test: str, run: Run) -> tuple[Verdict, str]:
     listed = {pattern: outcome for pattern, outcome in expectations(suite).items() if is_within(pattern, test)}
     expected = {name: outcome for pattern, outcome in listed.items() for name in expand(pattern, outcomes)}
     if found := differences(outcomes, expected):
-        return Verdict.UNEXPECTED, "; ".join(found)
+        return Verdict.UNEXPECTED, found[0] + (f", and {len(found) - 1} more differ" if found[1:] else "")
     if missing := [symptom for symptom in symptoms(suite, test) if symptom not in log]:
         return Verdict.UNEXPECTED, f"{test} gave the listed result without logging {missing}"
     if outcomes[test] != "PASS":
@@ -81,7 +81,7 @@ def judge(suite: Suite, test: str, run: Run) -> tuple[Verdict, str]:
         return Verdict.UNRELATED, test
     # The only subtest of a robustness scenario names the fault that it drew.
     subtests = [name for name in outcomes if name != test]
-    name = subtests[0] if len(subtests) == 1 else test
+    name = subtests[0] if suite.random and len(subtests) == 1 else test
     if NO_LAG in log:
         return Verdict.KEPT_UP, name
     return Verdict.SLOW if TOO_SLOW in log else Verdict.PASSED, name
