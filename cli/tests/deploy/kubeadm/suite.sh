@@ -64,11 +64,20 @@ start_load() {
 acknowledged() { wc -l <"$WORK/run/acknowledged"; }
 has_acknowledged() { (($(acknowledged) >= $1)); }
 
+# The API server has a connection to etcd for each resource, and after a restart each backs off by itself. So config
+# maps may be written long before pods can, and kubeadm's health check waits only 15 s for its pod.
+lists_every_resource() {
+  local resources
+  resources=$(run kubectl api-resources --verbs watch --output name | paste -sd,) &&
+    run kubectl get "$resources" --all-namespaces --output name
+}
+
 # check TAG: that image serves, takes writes, and has lost nothing
 check() {
   local lost
   wait_for "the image $1 to run" pid_of "$1"
   wait_for "writes to $1" has_acknowledged $(($(acknowledged) + 20))
+  wait_for "the API server to list every resource from $1" lists_every_resource
   sort "$WORK/run/acknowledged" >"$WORK/run/expected"
   # Not through the API server, whose cache would hide a loss.
   run nsenter --target "$(pid_of "$1")" --mount --root /usr/local/bin/etcdctl --endpoints https://127.0.0.1:2379 \
