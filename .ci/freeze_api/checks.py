@@ -72,7 +72,7 @@ class Checks:
                 yield from self.trait_for_callers(self.print.name(item["id"]), inner)
                 blocks = (it["inner"]["impl"] for it in self.crate.visible(inner["implementations"]))
                 # Users cannot implement what is implemented for all types.
-                if not any("generic" in block["for"] for block in blocks):
+                if not any("generic" in block["for"] and not self.has_hidden_bound(block) for block in blocks):
                     yield self.trait_for_implementers(self.print.name(item["id"]), inner)
             case "function", inner:
                 yield from self.function(self.print, Generics(), path, inner)
@@ -211,10 +211,15 @@ class Checks:
         groups: dict[tuple[Generics, str], set[str]] = defaultdict(set)
         for _, item in sorted(self.crate.items.items()):
             block = item["inner"].get("impl")
-            if not block or not block["trait"] or block["blanket_impl"] or block["is_negative"] or is_hidden(item):
+            if not block or not block["trait"] or block["is_negative"] or is_hidden(item):
                 continue
             if item["crate_id"] != 0 or Definition.of(self.crate, block["trait"]["id"]).path[-1] in UNSTABLE_TRAITS:
                 continue
+            if block["blanket_impl"]:
+                if not self.has_hidden_bound(block):
+                    continue
+                # Users cannot derive this from the bound, so it is a promise about each type.
+                block = block | {"generics": self.declared_generics(block)}
             generics, subject, bound = self.trait_impl(block)
             if not is_unnameable(f"{subject} {bound} {generics.where()}"):
                 groups[generics, subject].add(bound)
@@ -222,13 +227,21 @@ class Checks:
             bounds = bounds - AUTO_TRAITS | {"AllAuto"} if AUTO_TRAITS <= bounds else bounds
             yield implements(generics, subject, " + ".join(sorted(bounds)))
 
+    def has_hidden_bound(self, block: Json) -> bool:
+        # A printer of its own, so that the names in the bounds are not imported.
+        return is_unnameable(replace(self.print, imports=Imports()).generics(block["generics"]).where())
+
+    def declared_generics(self, block: Json) -> Json:
+        """The generics in the declaration of the type that a block is for."""
+        return tagged(self.crate.items[block["for"]["resolved_path"]["id"]]["inner"])[1]["generics"]
+
     def trait_impl(self, block: Json) -> tuple[Generics, str, str]:
         printer = replace(self.print, elided="'own")
         printer = replace(printer, own=printer.type(block["for"]))
         generics = printer.generics(block["generics"])
         if block["is_synthetic"]:
             # An auto trait comes without the bounds of the type itself.
-            declared = printer.generics(tagged(self.crate.items[block["for"]["resolved_path"]["id"]]["inner"])[1]["generics"])
+            declared = printer.generics(self.declared_generics(block))
             generics += Generics(predicates=tuple(it for it in declared.predicates if "?Sized" not in it))
         types = [it for it in self.crate.visible(block["items"]) if "assoc_type" in it["inner"]]
         bindings = [f"{it['name']} = {printer.type(it['inner']['assoc_type']['type'])}" for it in types]
