@@ -15,7 +15,7 @@ const TURNS: usize = 5;
 /// The line that both log when they are ready for clients, with its time.
 const READY: &str = "ready to serve client requests";
 
-pub(crate) fn ours_is_smaller_and_sooner_ready(engine: &Engine) {
+pub(crate) fn print_size_and_time_to_ready(engine: &Engine) {
     let Some(programs) = newest() else { return };
     let folder = engine.folder("etcds");
     std::fs::copy(&programs.etcd, folder.join("etcd")).expect("etcd can be copied");

@@ -50,7 +50,7 @@ fn an_operator_gets_through_the_first_day() {
         ("no write elsewhere", refusals::nothing_is_written_outside_the_volume),
         ("a wrong flag is a failure", refusals::a_wrong_flag_is_a_failure),
         ("an unhealthy server is seen", refusals::an_unhealthy_server_is_seen),
-        ("ours beside etcd", figures::ours_is_smaller_and_sooner_ready),
+        ("ours beside etcd", figures::print_size_and_time_to_ready),
         ("the same from a second build", twice::a_second_build_gives_the_same_programs),
     ];
     for (name, step) in steps {

@@ -14,9 +14,8 @@ pub(crate) fn a_second_build_gives_the_same_programs(engine: &Engine) {
     // The first build is the one in the images, which the engine has kept.
     engine.build_ours("build", BUILT, &[]);
     engine.build_ours("build", AGAIN, &["--no-cache"]);
-    let sums = |image: &str| {
-        engine.must(&["run", "--rm", image, "sh", "-c", "cd /out && sha256sum bin/* share/*"])
-    };
+    let script = "cd /out && find bin share -type f | sort | xargs sha256sum";
+    let sums = |image: &str| engine.must(&["run", "--rm", image, "sh", "-c", script]);
     let (first, second) = (sums(BUILT), sums(AGAIN));
     assert_contains(&first, "bin/etcdutl");
     assert_eq!(first, second);
