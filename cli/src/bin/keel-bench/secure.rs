@@ -145,7 +145,11 @@ pub(crate) fn cost(name: &'static str, value: f64) -> Figure {
 pub(crate) async fn connections(member: &SecureMember, span: Duration) -> io::Result<Vec<Figure>> {
     let mut conns = Vec::new();
     for _ in 0..2000 {
-        conns.push(member.port.connect().await?);
+        // etcd closes a connection that is silent for its first 10 s, and all the handshakes can
+        // take longer than that.
+        let mut conn = member.port.connect().await?;
+        conn.ask(&timed::<pb::MemberListRequest>(), &[]).await?;
+        conns.push(conn);
     }
     let (before, until, mut tasks) =
         (member.server().usage()?.cpu, Instant::now() + span, JoinSet::new());
