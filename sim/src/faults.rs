@@ -181,7 +181,7 @@ impl Faults {
             }
         };
         match resolved.action {
-            Action::Kill(_) | Action::Stop(_) | Action::PowerOff(_) => {
+            Action::Kill(_) | Action::Rename(_) | Action::Stop(_) | Action::PowerOff(_) => {
                 members(&|it| it.may_be_down = true)
             }
             Action::Start(_) => members(&|it| {
@@ -246,7 +246,6 @@ impl Faults {
             | Action::StartSecondCluster
             | Action::MoveToNeighbour
             | Action::RevertMove
-            | Action::Rename(_)
             | Action::UpdateMember(_)
             | Action::ToggleAutopilot(_)
             | Action::ClockSpeed(..)
