@@ -17,7 +17,7 @@ const AUTOPILOT: &[&str] = &[
 ];
 
 /// The directories, named by the commit that wrote them, and the flags that their members need.
-const RELEASED: [(&str, &[&str]); 8] = [
+const RELEASED: [(&str, &[&str]); 11] = [
     ("5aaa49b", &[]),
     ("9bed8332", &[]),
     ("1740ecb3", &[]),
@@ -29,6 +29,9 @@ const RELEASED: [(&str, &[&str]); 8] = [
     // Imported from etcd 3.7.5, and in rollback mode since.
     ("56a971e3-way-back", &[]),
     ("56a971e3-autopilot", AUTOPILOT),
+    ("dafef186", &[]),
+    ("dafef186-way-back", &[]),
+    ("dafef186-autopilot", AUTOPILOT),
 ];
 
 /// A command, and a function that removes what was not recorded from its output.
