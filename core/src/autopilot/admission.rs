@@ -5,6 +5,10 @@
 //! durably, and the others join it whenever they find it. An earlier founder must have lost its volume before
 //! the present one began to ask. So nobody whom it hears to be empty can have joined that one's cluster, or be
 //! about to.
+//!
+//! A voter that has lost its files comes back under a new id. Its old machine may boot again with those files, and
+//! only the removal of the old id keeps that from voting beside its replacement. A leader without the autopilot
+//! removes nobody, so under such a leader the member is repaired under its old id.
 
 use super::location::locate;
 use super::{MemberStage, Report, Survey, Wait, wait_for_leader};
@@ -31,7 +35,8 @@ pub enum Admission {
         /// The cluster's id.
         cluster: u64,
     },
-    /// The cluster has a voter at its URL: it is [repaired](crate::node::repaired) as that one.
+    /// The cluster has a voter at its URL, and a leader that cannot replace it: it is
+    /// [repaired](crate::node::repaired) as that voter.
     Repair {
         /// The voter's id.
         id: NodeId,
@@ -89,7 +94,7 @@ pub fn admission(id: NodeId, survey: &Survey, may_found_alone: bool) -> Admissio
         (Past::New, Some((url, it))) => {
             Ok(Admission::Join { from: url.clone(), source: it.id, cluster: it.cluster.id })
         }
-        (Past::Wiped, _) => repair(survey),
+        (Past::Wiped, _) => rejoin(survey),
         _ if !survey.own().declared.contains(&survey.me) => Err(Wait::Undeclared),
         (Past::Unknown(silent), _) => Err(Wait::Silent(silent)),
         (Past::New, None) => bootstrap(survey, may_found_alone).map(Admission::Found),
@@ -97,7 +102,7 @@ pub fn admission(id: NodeId, survey: &Survey, may_found_alone: bool) -> Admissio
     decided.unwrap_or_else(Admission::Wait)
 }
 
-fn repair(survey: &Survey) -> Result<Admission, Wait> {
+fn rejoin(survey: &Survey) -> Result<Admission, Wait> {
     let led = || survey.reports.values().filter(|it| it.may_be_led()).filter_map(Report::running);
     if led().map(|it| it.cluster.id).collect::<BTreeSet<_>>().len() > 1 {
         return Err(Wait::TwoClusters);
@@ -110,14 +115,24 @@ fn repair(survey: &Survey) -> Result<Admission, Wait> {
         let is_declared = survey.own().declared.contains(&survey.me);
         return Err(if is_declared { Wait::Admission } else { Wait::Undeclared });
     };
+    if !leader_lacks_autopilot(survey) {
+        return Err(Wait::Replacement(survey.me.clone()));
+    }
     let tells_term = |member| {
         let report = survey.at(member);
         report.is_some_and(|it| it.running().is_none_or(|it| it.cluster.id == cluster.id))
     };
     match cluster.voters().find(|(_, member)| !tells_term(member)) {
-        Some((_, silent)) => Err(Wait::Replacement(silent.peer_urls.join(","))),
+        Some((_, silent)) => Err(Wait::Silent(silent.peer_urls.clone())),
         None => Ok(Admission::Repair { id, cluster: cluster.clone() }),
     }
+}
+
+/// Members without the autopilot name no leader, so all the others must name one of them.
+fn leader_lacks_autopilot(survey: &Survey) -> bool {
+    let (without, with): (Vec<_>, Vec<_>) =
+        survey.running().partition(|(url, _)| survey.reports[*url].declared.is_empty());
+    with.iter().all(|(_, follower)| without.iter().any(|(_, it)| it.id == follower.leader))
 }
 
 fn bootstrap(survey: &Survey, may_found_alone: bool) -> Result<Bootstrap, Wait> {

@@ -12,10 +12,6 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use core::time::Duration;
 
-/// For how many election timeouts a member that has lost its volume may wait for a repair. A peer that only
-/// restarts is back by then.
-const REPAIR_PATIENCE: u32 = 10;
-
 /// For how many election timeouts a silent member holds up a change: a scale-down that drops it, its replacement,
 /// or as a learner the next member's join.
 const SILENCE_PATIENCE: u32 = 60;
@@ -36,8 +32,6 @@ pub struct Autopilot {
     health: Health,
     /// The members that would be healthy, but say that they cannot help to commit. They may still have clients.
     sick: BTreeSet<NodeId>,
-    /// Since when voters are known to have lost their volumes.
-    lost_since: BTreeMap<NodeId, Instant>,
     /// Since when members have not answered.
     silent_since: BTreeMap<NodeId, Instant>,
     /// The different flags among those who answer, and since when there have been just these.
@@ -72,7 +66,7 @@ pub enum Step {
 pub enum Removal {
     /// The declaration does not name it.
     Undeclared,
-    /// It has lost its volume and cannot be repaired, or is a dead learner. It joins again under a new id.
+    /// It has lost its volume, or is a dead learner. It joins again under a new id.
     Lost,
 }
 
@@ -85,7 +79,6 @@ impl Autopilot {
             committed: Index(0),
             health: Health::default(),
             sick: BTreeSet::new(),
-            lost_since: BTreeMap::new(),
             silent_since: BTreeMap::new(),
             flags: (BTreeSet::new(), Instant(0)),
             recovering: BTreeMap::new(),
@@ -120,10 +113,6 @@ impl Autopilot {
         self.health = Health::of(survey, self.committed.min(committed));
         self.sick = self.health.exclude(survey, sick);
         self.committed = committed;
-        let voters = informed.into_iter().flat_map(|it| it.cluster.voters());
-        let lost = voters.filter(|(id, member)| is_lost(survey, *id, member));
-        let since = |id| self.lost_since.get(&id).copied().unwrap_or(now);
-        self.lost_since = lost.map(|(id, _)| (id, since(id))).collect();
         let members = informed.into_iter().flat_map(|it| &it.cluster.members);
         let silent =
             members.filter(|(id, it)| survey.at(it).is_none() && locate(survey, **id).is_none());
@@ -322,7 +311,7 @@ impl Decision<'_> {
         let mut useless = others.filter(|(id, member)| member.learner || !serves(**id));
         useless.find_map(|(id, member)| {
             let why = match self.declaration.includes(member) {
-                true => self.is_beyond_repair(now, *id, member).then_some(Removal::Lost)?,
+                true => self.must_rejoin(now, *id, member).then_some(Removal::Lost)?,
                 false if !member.learner && self.may_be_moving(now, *id) => return None,
                 false => Removal::Undeclared,
             };
@@ -348,16 +337,16 @@ impl Decision<'_> {
         since.is_some_and(|since| self.autopilot.is_over(now, *since, SILENCE_PATIENCE))
     }
 
-    fn is_beyond_repair(&self, now: Instant, id: NodeId, member: &Member) -> bool {
+    fn must_rejoin(&self, now: Instant, id: NodeId, member: &Member) -> bool {
         let is_lost = is_lost(self.survey, id, member);
         if member.learner {
             // A cluster takes one learner by default, and no write depends on a learner's copy.
             return is_lost || self.is_dead(now, id) && self.add_learner().is_some();
         }
+        // Members of earlier releases repair themselves under their old ids.
         let stage = self.survey.at(member).map(|report| &report.stage);
         let is_fetching = matches!(stage, Some(MemberStage::Empty { is_fetching: true, .. }));
-        let is_overdue = |since: &Instant| self.autopilot.is_over(now, *since, REPAIR_PATIENCE);
-        is_lost && !is_fetching && self.autopilot.lost_since.get(&id).is_some_and(is_overdue)
+        is_lost && !is_fetching
     }
 
     /// Takes one new member at a time from learner to voter.

@@ -2,7 +2,8 @@
 //!
 //! `leader`, `voter`, `learner` and `gone` (a voter that is silent) are listed, with the number of their place
 //! for an id. `lost` is a listed voter whose place has drawn a new id, `empty` an unlisted place, and `silent` an
-//! unlisted one that does not answer. More follows after a `+`; `=5` is the size that the place declares.
+//! unlisted one that does not answer. More follows after a `+`; `=5` is the size that the place declares, and
+//! `=0` means that it runs without the autopilot.
 
 mod advice;
 mod desired;
@@ -95,8 +96,13 @@ fn a_member_without_a_state_founds_joins_or_is_repaired() {
         ("leader voter empty", 3, 3, "waiting for the leader to add"),
         ("leader voter empty", 3, 2, "waiting for a larger size"),
         ("leader voter empty+removed", 3, 3, "DrawId"),
-        ("lost leader voter", 1, 3, "repair as 1"),
-        ("lost leader voter voter lost", 1, 5, "repair as 1"),
+        ("lost leader voter", 1, 3, "waiting for the leader to replace"),
+        ("lost leader voter=0", 1, 3, "waiting for the leader to replace"),
+        ("lost voter voter=0", 1, 3, "waiting for the leader to replace"),
+        ("lost leader=0 voter", 1, 3, "repair as 1"),
+        ("lost leader=0 voter=0", 1, 3, "repair as 1"),
+        ("lost leader=0 voter voter lost", 1, 5, "repair as 1"),
+        ("lost leader=0 voter voter gone", 1, 5, "waiting for m5 to answer"),
         ("lost leader voter voter gone", 1, 5, "waiting for the leader to replace"),
         ("lost lost voter", 1, 3, "waiting for a quorum"),
         ("lost leader voter+foreign", 1, 3, "waiting for an operator"),
@@ -160,8 +166,9 @@ fn the_leader_takes_one_step_that_keeps_the_quorum() {
         ("leader learner+lost empty", 3, 0, "remove 2: Lost"),
         ("leader voter gone", 3, 9999, "waiting for m3 to answer"),
         ("leader voter voter+foreign", 3, 9999, "waiting for m3, which belongs to another cluster"),
-        ("leader voter voter gone lost", 5, 9, "waiting for m4 to answer"),
-        ("leader voter voter gone lost", 5, 10, "remove 5: Lost"),
+        ("leader voter lost", 3, 0, "remove 3: Lost"),
+        ("leader voter+sick lost", 3, 9999, "waiting for a quorum of the voters"),
+        ("leader voter voter gone lost", 5, 0, "remove 5: Lost"),
         ("leader voter lost+fetching", 3, 9999, "waiting for m3 to catch up"),
         ("leader voter voter voter voter", 3, 0, "waiting for m4 to drain its clients"),
         ("leader voter voter voter+drained voter", 3, 0, "remove 4: Undeclared"),
@@ -307,4 +314,11 @@ fn of_two_volumes_of_one_member_that_at_its_url_counts() {
         running_at(&mut survey, 3).id = NodeId(1);
         assert_eq!(survey.original(), original.as_ref(), "at {me}");
     }
+}
+
+#[test]
+fn a_url_is_occupied_while_the_member_that_is_listed_there_answers() {
+    let occupants = survey("leader voter learner+added lost gone empty", 1, 6).occupants();
+    let expected = [(1, 1), (2, 2), (3, DRAWN + 3)].map(|(place, id)| (url(place), NodeId(id)));
+    assert_eq!(occupants, expected.into());
 }

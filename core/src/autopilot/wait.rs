@@ -34,7 +34,7 @@ pub enum Wait {
     Undeclared,
     /// The leader has not added this member.
     Admission,
-    /// A repair needs this voter, which does not answer.
+    /// The leader has not removed the voter that has lost its files at this URL.
     Replacement(String),
     /// Enough members run to elect a leader.
     Election,
@@ -120,8 +120,8 @@ impl fmt::Display for Wait {
             ),
             Wait::Replacement(url) => write!(
                 f,
-                "the leader to replace this member: its repair needs {url}, which does not answer: start \
-                 etcd there"
+                "the leader to replace the member that has lost its files at {url}: that takes seconds if most \
+                 voters are healthy; otherwise `etcdctl autopilot status` shows those to start or restart"
             ),
             Wait::Quorum => f.write_str(
                 "a quorum: check that the other members run and that their peer URLs can be reached; only if \

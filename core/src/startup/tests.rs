@@ -236,7 +236,7 @@ fn the_autopilot_fills_an_empty_directory() {
         autopilot         | inspect(empty), record, ask(empty empty empty), check-archive(data), wait
         autopilot restore | inspect(empty), record, ask(empty empty empty), check-archive(data), restore
         autopilot         | inspect(vacant), record, ask(empty drawn1 silent), join(fails), wait
-        autopilot         | inspect(vacant), record, ask(empty led silent), wait, ask(empty led led), repair
+        autopilot         | inspect(vacant), record, ask(empty led silent), wait, ask(empty led led), wait
         autopilot         | inspect(vacant void member), record, quarantine, record, ask
         autopilot         | inspect(repairing member), record, quarantine, record, ask
         ");

@@ -79,7 +79,7 @@ fn the_status_has_each_format_and_an_exit_code_for_each_condition() {
 }
 
 #[test]
-fn a_lost_volume_is_repaired_as_the_same_member_also_the_leaders() {
+fn a_lost_volume_is_replaced_by_a_new_member_also_the_leaders() {
     block_on(async {
         let mut places = Places::new(3, 3);
         let writer = Writer::begin(&places);
@@ -91,10 +91,34 @@ fn a_lost_volume_is_repaired_as_the_same_member_also_the_leaders() {
             places.start(lost);
             let after = places.at_rest().await;
             assert_eq!(after.cluster, before.cluster);
-            assert_eq!(places.listed(&after, lost).0, places.listed(&before, lost).0);
+            assert_ne!(places.listed(&after, lost).0, places.listed(&before, lost).0);
             before = after;
         }
         writer.check(&places).await;
+    });
+}
+
+#[test]
+fn a_replaced_host_that_boots_again_makes_no_majority() {
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        places.start_all().await;
+        let old = places.dir.path().join("old");
+        places.kill(2);
+        files::rename(places.data(2), &old);
+        places.start(2);
+        places.at_rest().await;
+        // The second member and the old host both lack this write.
+        places.stop(1).await;
+        places.wait_for_output(0, "put k acknowledged", "OK").await;
+        places.kill(0);
+        places.lose(2);
+        files::rename(&old, places.data(2));
+        (1..3).for_each(|nth| places.start(nth));
+        places.waits_for(2, "a quorum to confirm").await;
+        places.start(0);
+        places.at_rest().await;
+        places.ctl(&[2], "get k").says(0, "k acknowledged");
     });
 }
 

@@ -80,8 +80,7 @@ fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
         HasServed(url(2)) => "| quarantine 2, start 1 2 3 | without its data directory | wipe 2, start 2",
         Undeclared => "| start 1 2 3; start 4 | add it to --autopilot-peers | --peers 1 2 3 4, start 1 2 3 4",
         Admission => "| start 1 2 3; --peers 1 2 4, start 4 | the same --autopilot-peers | start 1 2 3",
-        Replacement(url(5)) =>
-            "| --peers 1 2 3 4 5, start 1 2 3 4 5; stop 5, wipe 4, start 4 | start etcd there | start 5",
+        Replacement(url(3)) => "| start 1 2 3; sicken 2, wipe 3, start 3 | start or restart | start 2",
         Election => "| start 1 2 3; cut | reach each other | heal",
         Quorum => "| start 1 2 3; wipe 2 3; start 2 3 | autopilot recover | recover 1",
         Recovery(url(1)) =>

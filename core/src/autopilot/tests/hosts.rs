@@ -251,7 +251,7 @@ impl ModelHosts {
             StateSource::Join { id, url, .. } => {
                 return Ok(Running { id, ..self.member(&url).clone() });
             }
-            StateSource::Repair { id, cluster } => return Ok(member(id, cluster)),
+            StateSource::Repair { id, .. } => panic!("{at} takes the id {id}, which has voted"),
             StateSource::Bootstrap { id, cluster, members } => (id, cluster, members),
             StateSource::Restore { id, cluster, members, backup } => {
                 backup.verify(&state.cluster, &self.peers)?;

@@ -47,6 +47,8 @@ pub(in crate::member) struct Exchange {
     source: RefCell<ReportSource>,
     activity: RefCell<String>,
     callers: RefCell<BTreeMap<String, CallingPeer>>,
+    /// The [occupants](keel_core::autopilot::Survey::occupants) in the last survey.
+    pub(super) occupants: RefCell<BTreeMap<String, NodeId>>,
     /// By peer URL, where declared members have last answered.
     last_addresses: RefCell<BTreeMap<String, SocketAddr>>,
     /// The peer URLs of those that were found at a new address since the last survey.
@@ -99,6 +101,7 @@ impl Exchange {
             source: RefCell::new(ReportSource::Starting(MemberStage::Damaged)),
             activity: RefCell::default(),
             callers: RefCell::default(),
+            occupants: RefCell::default(),
             last_addresses: RefCell::default(),
             moved: RefCell::default(),
             settings: Cell::default(),
@@ -231,7 +234,10 @@ impl Exchange {
         .with_settings(self.settings.get());
         report.set_deployment(&self.deployment);
         report.quarantine.clone_from(&self.copies.statuses.borrow());
-        if let Some(url) = headers::peer_urls(headers).pop() {
+        let [member, _] = asker;
+        if let Some(url) = headers::peer_urls(headers).pop()
+            && self.occupants.borrow().get(&url).is_none_or(|occupant| *occupant == member)
+        {
             self.note_caller(url, from);
         }
         let body = serde_json::to_string(&report).expect("strings and numbers always become JSON");

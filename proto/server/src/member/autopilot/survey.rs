@@ -113,6 +113,7 @@ impl Surveyor {
             }
         }
         survey.forget_silent_leaders();
+        exchange.occupants.replace(survey.occupants());
         // If any two members of two clusters meet, all of them must.
         let informed = survey.best_informed();
         let foreign = survey
