@@ -66,6 +66,8 @@ pub enum Wait {
     Update(NodeId, String),
     /// The cluster has a quorum only with the members that wait at these new URLs.
     Confirmation(Vec<String>),
+    /// All who answer are empty, but this member of a cluster has called, and cannot be called back.
+    Unreached(String),
 }
 
 impl fmt::Display for Wait {
@@ -159,6 +161,11 @@ impl fmt::Display for Wait {
                 f,
                 "data: {url} had some when it last answered; start it, or restart this member if \
                  it is permanently lost"
+            ),
+            Wait::Unreached(url) => write!(
+                f,
+                "{url}, which has called as a member of a cluster, but cannot be called back: let this host reach \
+                 that URL, or restart this member if that cluster is gone for good"
             ),
             Wait::Misplaced => f.write_str(
                 "its cluster to list this member at its new peer URL: if it has moved, put that URL into \

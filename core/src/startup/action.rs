@@ -1,7 +1,7 @@
 //! The inputs, outputs and transitions of the machine.
 
 use super::{AskedPeer, Backup, BackupListing, StartStage};
-use crate::autopilot::{MemberStage, QuarantineReason, Survey};
+use crate::autopilot::{MemberStage, Peers, QuarantineReason, Survey};
 use crate::members::{Cluster, Member};
 use crate::types::{NodeId, Term};
 use alloc::collections::BTreeMap;
@@ -113,8 +113,16 @@ pub enum StartEvent {
     Damaged(FileDamage),
     /// The answers to etcd's request for the member list.
     Reports(Vec<AskedPeer>),
-    /// The autopilots' reports, and whether every peer that knows this member has had time to call it.
-    Surveyed { survey: Survey, has_listened: bool },
+    /// The autopilots' reports.
+    Surveyed {
+        survey: Survey,
+        /// Whether every peer that knows this member has had time to call it.
+        has_listened: bool,
+        /// The peers that have lately called as members of a cluster.
+        callers: Peers,
+        /// Where other deployments have answered.
+        strangers: Peers,
+    },
     /// The member's id, and its entry in a peer's list.
     Enrolled(NodeId, Option<Member>),
     /// What the backups hold.

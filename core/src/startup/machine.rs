@@ -75,6 +75,8 @@ pub struct StartMachine {
     rival: Option<String>,
     /// The peers that had files when they last answered.
     holders: Peers,
+    /// The members of a cluster that have called, and have not answered since, as behind a firewall.
+    unreached: Peers,
     /// Why the files wait for a replacement.
     defect: Option<(QuarantineReason, String)>,
     member: FoundMember,
@@ -103,6 +105,7 @@ impl StartMachine {
             witness: None,
             rival: None,
             holders: Peers::new(),
+            unreached: Peers::new(),
             defect: None,
             member: FoundMember::default(),
             voted_until: Term::default(),
@@ -141,7 +144,12 @@ impl StartMachine {
             StartEvent::Damaged(damage) => self.on_damage(damage),
             StartEvent::Reports(peers) if self.phase == Probing => self.probe(&peers),
             StartEvent::Reports(peers) => self.repair_from(&peers),
-            StartEvent::Surveyed { survey, has_listened } => self.on_survey(&survey, has_listened),
+            StartEvent::Surveyed { survey, has_listened, callers, strangers } => {
+                self.unreached.extend(callers);
+                self.unreached
+                    .retain(|url| !survey.reports.contains_key(url) && !strangers.contains(url));
+                self.on_survey(&survey, has_listened);
+            }
             StartEvent::Enrolled(id, entry) => match Evidence::of_entry(entry.as_ref()).past() {
                 Past::New => self.enter(Opening, [Read]),
                 Past::Wiped | Past::Unknown(_) => self.repair_or(StartRefusal::Wiped(id)),
@@ -452,6 +460,11 @@ impl StartMachine {
         let mut admission = admission(vacancy.id, survey, self.flags.may_bootstrap_alone);
         if let (Admission::Found(_), Some(holder)) = (&admission, self.holders.first()) {
             admission = Admission::Wait(autopilot::Wait::Survivor(holder.clone()));
+        }
+        if let Admission::Found(_) | Admission::Wait(autopilot::Wait::Founder(_)) = admission
+            && let Some(caller) = self.unreached.first()
+        {
+            admission = Admission::Wait(autopilot::Wait::Unreached(caller.clone()));
         }
         if matches!(admission, Admission::Wait(_) | Admission::DrawId) {
             self.backoff = Backoff::default();

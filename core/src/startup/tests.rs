@@ -124,7 +124,8 @@ fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent 
             is_sole_voter: words == "sole",
         }),
         (StartAction::Ask, _) if has_autopilot => {
-            StartEvent::Surveyed { survey: survey(words), has_listened: true }
+            let (callers, strangers) = Default::default();
+            StartEvent::Surveyed { survey: survey(words), has_listened: true, callers, strangers }
         }
         (StartAction::Ask, _) => StartEvent::Reports(reports(words)),
         (StartAction::Enroll, _) => StartEvent::Enrolled(ME, cluster(words, 3).members.remove(&ME)),

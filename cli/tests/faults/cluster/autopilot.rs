@@ -4,6 +4,7 @@ use age::secrecy::ExposeSecret;
 use keel_core::autopilot::REVISION_BUMP;
 use keel_testing::autopilot::{Places, Writer};
 use keel_testing::certificates::Authority;
+use keel_testing::server::free_addr;
 use keel_testing::terminal::Terminal;
 use keel_testing::tool::etcdutl;
 use keel_testing::wait::such_that;
@@ -119,6 +120,31 @@ fn a_replaced_host_that_boots_again_makes_no_majority() {
         places.start(0);
         places.at_rest().await;
         places.ctl(&[2], "get k").says(0, "k acknowledged");
+    });
+}
+
+#[test]
+fn new_hosts_that_cannot_call_the_old_one_back_wait_and_name_it() {
+    block_on(async {
+        let mut places = Places::new(3, 1);
+        places.launches[0].add_flags(&["--autopilot-found-alone"]);
+        places.start_all().await;
+        places.etcdctl(&[0]).ok("put k old");
+        places.stop(0).await;
+        // As behind a firewall, nothing answers at its peer URL.
+        places.launches[0].add_flags(&[format!("--listen-peer-urls=http://{}", free_addr())]);
+        places.start_among(0, &[1, 2]);
+        places.wait_for_output(0, "get k", "old").await;
+        (1..3).for_each(|nth| places.start_among(nth, &[1, 2]));
+        let caller = format!("{}, which has called", places.launches[0].peer_url());
+        for nth in 1..3 {
+            places.waits_for(nth, &caller).await;
+            places.ctl(&[nth], "autopilot status").says(11, &caller);
+        }
+        places.stop(0).await;
+        places.launches[0].extra.pop();
+        places.start_among(0, &[1, 2]);
+        places.wait_for_output(2, "get k", "old").await;
     });
 }
 

@@ -100,6 +100,9 @@ fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
         Proof(url(1)) => "| start 1 2 3; stop 2 3; recover 1; start 2 | start the other members | start 3",
         Survivor(url(3)) =>
             "| start 1 2 3; wipe 1 2; --peers 1 2, start 1 2; stop 3 | restart this member | start 1",
+        Unreached(url(1)) =>
+            "| firewall 1 2 3, start 1 2 3; --peers 4 5 6, start 1 2 3; start 4 5 6; stop 1 2 3 | let this host reach
+             | firewall, --peers 1 2 3 4 5 6, start 1 2 3 4 5 6",
         Misplaced =>
             "| start 1 2 3; copy 1 4, wipe 1 2 3, --peers 4 5 6, start 4 5 6 | recover --lost | recover 4",
         Restart(url(3)) =>

@@ -40,6 +40,8 @@ pub(super) struct ModelHosts {
     restore: RestorePolicy,
     starts: u64,
     is_raft_cut: bool,
+    /// The hosts that take calls only from each other.
+    firewalled: Peers,
     is_unmounted: bool,
     archive: Vec<ArchivedCluster>,
     /// All that was waited for.
@@ -105,6 +107,7 @@ impl ModelHosts {
                 self.directories.insert(at.clone(), ModelDirectory { stage, member: None });
             }
             ("sicken", _) => urls.iter().for_each(|url| self.process(url).is_sick = true),
+            ("firewall", _) => self.firewalled = urls.into_iter().collect(),
             ("cut" | "heal", []) => self.is_raft_cut = verb == "cut",
             ("unmount" | "mount", []) => self.is_unmounted = verb == "unmount",
             ("update", [leader, of, to]) => {
@@ -181,10 +184,22 @@ impl ModelHosts {
         };
         let known =
             self.processes.iter().filter(|(url, _)| *url == me || knows(me, url) || knows(url, me));
+        let reached = known
+            .filter(|(url, _)| self.firewalled.contains(me) || !self.firewalled.contains(*url));
         Survey {
             me: me.into(),
-            reports: known.map(|(url, it)| (url.clone(), it.report.clone())).collect(),
+            reports: reached.map(|(url, it)| (url.clone(), it.report.clone())).collect(),
         }
+    }
+
+    /// The members of clusters whose flags name a host.
+    fn callers(&self, me: &str) -> Peers {
+        let calls = |report: &Report| report.running().is_some() && report.declared.contains(me);
+        self.processes
+            .iter()
+            .filter(|(_, it)| calls(&it.report))
+            .map(|(url, _)| url.clone())
+            .collect()
     }
 
     /// Returns what the start waits for, unless it has ended.
@@ -213,7 +228,12 @@ impl ModelHosts {
                 }
                 StartAction::Ask => {
                     let has_listened = self.process(at).has_listened;
-                    event = StartEvent::Surveyed { survey: self.survey(at), has_listened };
+                    event = StartEvent::Surveyed {
+                        survey: self.survey(at),
+                        has_listened,
+                        callers: self.callers(at),
+                        strangers: Peers::new(),
+                    };
                 }
                 StartAction::CheckArchive => event = StartEvent::Archive(self.listing()),
                 StartAction::Fetch(source) => match self.fetch(at, source) {

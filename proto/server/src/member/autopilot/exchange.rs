@@ -82,6 +82,8 @@ struct CallingPeer {
     translated: Option<SocketAddr>,
     /// Such a one is not asked, or two deployments that have met would call each other back for ever.
     is_stranger: bool,
+    /// Whether its last call named a cluster.
+    has_cluster: bool,
 }
 
 impl Exchange {
@@ -181,6 +183,11 @@ impl Exchange {
         callers.iter().filter(|(_, it)| !it.is_stranger).map(|(url, _)| url.clone()).collect()
     }
 
+    /// Those of them that are members of a cluster.
+    pub(super) fn callers_with_cluster(&self) -> Peers {
+        self.callers().into_iter().filter(|url| self.callers.borrow()[url].has_cluster).collect()
+    }
+
     /// Has the address of a peer's next call checked, since its name no longer leads to it.
     pub(super) fn recheck_caller(&self, url: &str) {
         if let Some(caller) = self.callers.borrow_mut().get_mut(url) {
@@ -234,17 +241,17 @@ impl Exchange {
         .with_settings(self.settings.get());
         report.set_deployment(&self.deployment);
         report.quarantine.clone_from(&self.copies.statuses.borrow());
-        let [member, _] = asker;
+        let [member, cluster] = asker;
         if let Some(url) = headers::peer_urls(headers).pop()
             && self.occupants.borrow().get(&url).is_none_or(|occupant| *occupant == member)
         {
-            self.note_caller(url, from);
+            self.note_caller(url, from, cluster != NodeId::NONE);
         }
         let body = serde_json::to_string(&report).expect("strings and numbers always become JSON");
         page_response(StatusCode::OK, "application/json", body)
     }
 
-    fn note_caller(self: Rc<Self>, url: String, from: Option<IpAddr>) {
+    fn note_caller(self: Rc<Self>, url: String, from: Option<IpAddr>, has_cluster: bool) {
         // A member with TLS takes none without.
         let is_secure = urls::target(&self.url).is_some_and(|(is_secure, _)| is_secure);
         let Some((_, place)) = urls::target(&url).filter(|(it, _)| *it || !is_secure) else {
@@ -259,7 +266,9 @@ impl Exchange {
             checking_until: now,
             translated: None,
             is_stranger: false,
+            has_cluster,
         });
+        caller.has_cluster = has_cluster;
         if !caller.is_stranger {
             caller.called = now;
         }

@@ -60,7 +60,9 @@ impl Pilot {
         let survivor = best_survivor(&survey).filter(|_| wait_for_place(&survey, false).is_some());
         self.exchange.best_survivor.replace(survivor.cloned());
         self.last_survey = Some(survey.clone());
-        StartEvent::Surveyed { survey, has_listened }
+        let (callers, strangers) =
+            (self.exchange.callers_with_cluster(), self.surveyor.strangers.clone());
+        StartEvent::Surveyed { survey, has_listened, callers, strangers }
     }
 
     /// Hands on what an operator has asked for since the last survey.
