@@ -151,7 +151,7 @@ impl Hub {
             }
             HubInput::Cancel { stream, id } => {
                 let answer = WatchResponse::Canceled { compacted: 0, reason: String::new() };
-                self.with_stream(stream, |hub, slot| hub.cancel(slot, id, answer));
+                self.with_stream(stream, |hub, slot| hub.cancel(slot, id, hub.revision, answer));
             }
             HubInput::Progress { stream } => self.with_stream(stream, Hub::on_progress),
             HubInput::Credit { stream, bytes } => self.with_stream(stream, |hub, slot| {
@@ -357,12 +357,12 @@ impl Hub {
     }
 
     /// Ends a watch with this response.
-    pub(super) fn cancel(&mut self, slot: u32, id: i64, answer: WatchResponse) {
+    pub(super) fn cancel(&mut self, slot: u32, id: i64, revision: i64, answer: WatchResponse) {
         let Some(watcher) = self.streams.get_mut(slot).watches.remove(&id) else {
             return; // etcd does not respond if the id is unknown.
         };
         self.remove_watcher(watcher);
-        self.respond(slot, id, self.revision, answer);
+        self.respond(slot, id, revision, answer);
     }
 
     /// Removes a watch that was already removed from its stream.
@@ -400,7 +400,7 @@ impl Hub {
         self.states.advance(self.now, batch.view.kv.clone(), &self.readers);
         self.revision = self.view.kv.revision();
         assert!(self.revision >= before, "revisions never go back");
-        self.cancel_denied(&auth);
+        self.cancel_denied(&auth, before);
         if self.revision > before {
             self.send_batch(batch, before);
         }

@@ -78,17 +78,22 @@ fn password_hash<'a>(auth: &'a Auth, user: &str) -> Option<&'a Bytes> {
 }
 
 impl Hub {
-    /// Cancels the watches that have lost their permission since users and roles were `before`.
-    pub(super) fn cancel_denied(&mut self, before: &Auth) {
+    /// Cancels the watches that have lost their permission since users and roles were `before`, at the
+    /// revision `sent`. Each response has the revision up to which its watch has all events.
+    pub(super) fn cancel_denied(&mut self, before: &Auth, sent: i64) {
         let version = |auth: &Auth| (auth.revision(), auth.is_enabled());
         if version(before) == version(&self.view.auth) || mutant!(WatchOutlivesUser) {
             return;
         }
         let denied = self.watchers.iter().filter(|(_, watcher)| watcher.is_denied(&self.view));
-        let denied: Vec<_> = denied.map(|(_, watcher)| (watcher.stream, watcher.id)).collect();
-        for (stream, id) in denied {
+        let reached = |it: &Watcher| match it.sync_state {
+            WatchState::Unsynced(from) => from - 1,
+            WatchState::Synced(_) | WatchState::EndedByCompaction => sent,
+        };
+        let denied: Vec<_> = denied.map(|(_, it)| (it.stream, it.id, reached(it))).collect();
+        for (stream, id, revision) in denied {
             let answer = WatchResponse::Canceled { compacted: 0, reason: DENIED.to_string() };
-            self.cancel(stream, id, answer);
+            self.cancel(stream, id, revision, answer);
         }
     }
 }
@@ -256,6 +261,23 @@ mod tests {
         let batch = member.apply(&[]);
         assert_eq!(member.step(batch), ["denied"]);
         assert!(member.step(HubInput::Credit { stream: STREAM, bytes: 1 << 20 }).is_empty());
+    }
+
+    #[test]
+    fn a_denied_watch_is_told_the_revision_up_to_which_it_has_all_events() {
+        // Without credit, it misses the put at revision 3. It is denied with that at revision 4.
+        for (credit, expected) in [(1 << 20, 3), (0, 2)] {
+            let mut member = WatchedStore::new(credit);
+            member.watch(WatchPermit::by_token("ann".into(), &member.view()));
+            let batch = member.apply(&[]);
+            member.step(batch);
+            let batch = member.apply(&[new_password("ann")]);
+            member.hub.step(Instant(0), batch);
+            let Some(Outgoing::Whole(denial)) = member.hub.poll_within(|_| true) else {
+                panic!("the watch ends");
+            };
+            assert_eq!(denial.revision, expected, "with a credit of {credit}");
+        }
     }
 
     #[test]

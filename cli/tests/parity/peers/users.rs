@@ -8,10 +8,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keel_testing::calls::{get_request, put_request};
 use keel_testing::cluster::{Cluster, STABLE_LEADER};
 use keel_testing::files::{self, temp_dir};
+use keel_testing::proxy::Proxy;
 use keel_testing::server::Server;
 use keel_testing::tool::Tool;
 use keel_testing::wait::until;
-use keel_testing::{ours, program};
+use keel_testing::{assert_contains, ours, program};
 use keel_wire::messages::pb::{authpb, etcdserverpb as pb};
 use pb::auth_client::AuthClient;
 use pb::cluster_client::ClusterClient;
@@ -208,6 +209,38 @@ fn a_watch_ends_when_its_user_is_deleted() {
         for mut watcher in watchers {
             let ended = watcher.wait();
             assert_eq!((ended.status.code(), ended.stdout.as_str()), (Some(5), "PUT\nk1\nvalue\n"));
+            assert_contains(&ended.stderr, "authentication failed");
+        }
+    });
+}
+
+#[test]
+fn a_watch_with_valid_credentials_outlasts_auth_enable_and_the_same_password() {
+    with_peers(async |peers| {
+        let dir = temp_dir();
+        for (name, binary) in [("keel", &ours()), ("etcd", &peers.etcd)] {
+            let server = crate::start(name, binary, dir.path(), &["--bcrypt-cost=4"]).await;
+            let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[]);
+            let mut watchers = [
+                (&peers.etcdctl, server.endpoint()),
+                (&program("etcdctl"), server.endpoint()),
+                (&peers.etcdctl, proxy.endpoint.as_str()),
+            ]
+            .map(|(tool, at)| {
+                Tool::new(tool).endpoints(at).spawn("--user=ann:ann's watch k --rev=1")
+            });
+            let root = server.ctl().args("--user=root:root's");
+            let mut all_get = |value: &str| {
+                root.ok(&["put", "k", value]);
+                for watcher in &mut watchers {
+                    assert_eq!(watcher.next_lines(3), ["PUT", "k", value], "{name}");
+                }
+            };
+            all_get("before");
+            begin(server.endpoint()).await;
+            all_get("enabled");
+            root.run_with_input("user passwd ann --interactive=false", b"ann's\n").ok();
+            all_get("same");
         }
     });
 }

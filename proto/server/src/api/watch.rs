@@ -5,6 +5,7 @@ use super::event_source::{EventFields, EventSource, overtaken};
 use super::identity::CallerIdentity;
 use super::open_streams::StreamEnd;
 use super::pieces::{LargeResponse, PIECE_BYTES, Pieces};
+use super::redirect::fails_over;
 use crate::admission::Charge;
 use crate::node::hub;
 use crate::telemetry::audit::KeyAction;
@@ -52,6 +53,7 @@ impl pb::WatchService for ServiceContext {
         let large = LargeResponse::of(&request).expect("no other service calls it");
         let stream_end = self.open_streams.register_watch_stream(request.metadata());
         let wants_resume_points = request.metadata().contains_key(FAILOVER_HEADER);
+        let resumes = fails_over(request.metadata().as_ref());
         let created_revision = CreatedRevision::for_client(request.metadata().as_ref());
         let requests = Some(request.into_inner());
         let context = self.clone();
@@ -66,6 +68,7 @@ impl pb::WatchService for ServiceContext {
             permission_check,
             stream_end,
             is_redirected: false,
+            resumes,
             wants_resume_points,
             created_revision,
             stream,
@@ -93,6 +96,8 @@ pub(crate) struct WatchStream {
     stream_end: StreamEnd,
     /// Whether it ends as soon as its watches know where to resume.
     is_redirected: bool,
+    /// Whether its client is known to log in again and resume its watches if it ends.
+    resumes: bool,
     /// Whether all its watches take a progress notification then, as those of keel's tools do.
     wants_resume_points: bool,
     created_revision: CreatedRevision,
@@ -235,7 +240,8 @@ impl WatchStream {
 
     /// Whether this is a progress notification for a watch that has asked for none. Programs take the first event
     /// of such a watch's responses unchecked. But a watch that would resume at a compacted revision needs it, and
-    /// its cancellation would have no events either.
+    /// its cancellation would have no events either. One for the whole stream would also advance a watch that the
+    /// hub has just ended, and which is to resume where it was.
     fn is_needless(&self, delivery: &Delivery) -> bool {
         let does_without = |watch: &OpenWatch| {
             !watch.wants_progress
@@ -243,7 +249,20 @@ impl WatchStream {
         };
         self.is_redirected
             && matches!(delivery.answer, WatchResponse::Progress)
-            && self.watches.begun.get(&delivery.id).is_some_and(does_without)
+            && self.watches.begun.get(&delivery.id).is_none_or(does_without)
+    }
+
+    /// Ends the stream in place of a watch that has lost its permit. Go's client would take a cancellation for its
+    /// own, and close the channel without an error. On a new stream it logs in again, so the watch either goes on
+    /// or is refused with a reason. Returns the watch's resume point, if its client needs that.
+    fn ask_for_login(&mut self, denial: Delivery) -> Option<pb::WatchResponse> {
+        if !std::mem::replace(&mut self.is_redirected, true) {
+            self.stream
+                .redirect(&format!("{CANNOT_SERVE} this stream: users or roles have changed"));
+        }
+        let has_advanced = denial.revision >= self.watches.begun.get(&denial.id)?.resumes_from;
+        let point = Delivery { answer: WatchResponse::Progress, ..denial };
+        if has_advanced && !self.is_needless(&point) { self.answer(point) } else { None }
     }
 
     /// The response for tonic; `None` if it is sent in pieces.
@@ -306,6 +325,11 @@ impl WatchStream {
         self.encoded = Some(EncodedResponse { events, prev_kv, changes: changes.clone() });
         changes
     }
+}
+
+/// Whether the hub has cancelled a watch for its permit. No other cancellation has a reason.
+fn is_denial(delivery: &Delivery) -> bool {
+    matches!(&delivery.answer, WatchResponse::Canceled { compacted: 0, reason } if !reason.is_empty())
 }
 
 /// The responses for events in the history, each measured in turns before it begins.
@@ -424,6 +448,14 @@ impl Stream for WatchStream {
             }))) if reason.starts_with(CANNOT_SERVE) => {
                 this.over = true;
                 return Poll::Ready(Some(Err(Status::unavailable(reason))));
+            }
+            Poll::Ready(Some(Outgoing::Whole(delivery)))
+                if this.resumes && is_denial(&delivery) =>
+            {
+                match this.ask_for_login(delivery) {
+                    Some(response) => return Poll::Ready(Some(Ok(response))),
+                    None => cx.waker().wake_by_ref(),
+                }
             }
             Poll::Ready(Some(Outgoing::Whole(delivery))) if this.is_needless(&delivery) => {
                 cx.waker().wake_by_ref()
