@@ -354,6 +354,27 @@ fn writes_wait_for_removed_files_and_are_refused_if_a_view_keeps_those() {
 }
 
 #[test]
+fn views_give_way_only_if_writes_have_waited_for_their_files() {
+    // A step takes 10 ms.
+    for (free, kept, steps, expected) in [
+        (MIB, 32 * MIB, 10, false),
+        (MIB, 32 * MIB, 100, true),
+        (MIB, 32 * MIB, 600, true),
+        (MIB, 0, 600, false),
+        (4096 * MIB, 32 * MIB, 600, false),
+    ] {
+        let (mut member, mut store) = (Member::new(), Store::new());
+        let free = FreeSpace::shared(free).with_unlinked(kept);
+        (0..steps).for_each(|_| member.work(&mut store, free));
+        assert_eq!(
+            member.planner.needs_views_released(member.now),
+            expected,
+            "{steps} of {free:?}"
+        );
+    }
+}
+
+#[test]
 fn older_checkpoints_without_a_limit_on_their_number_do_not_outgrow_the_newest() {
     let mut member = Member::with(FileOptions { checkpoints_kept: 0, ..small_files() });
     let mut store = Store::new();

@@ -44,28 +44,63 @@ fn a_member_serves_reads_and_snapshots_on_a_full_disk_and_writes_once_there_is_s
     });
 }
 
-#[test]
-fn a_store_of_40_mb_is_overwritten_on_a_disk_of_80_without_a_refusal() {
-    const KEYS: u64 = 400;
+/// With values of 100 kB, so many keys make a store of 40 MB.
+const KEYS: u64 = 400;
+
+/// Puts these keys, and compacts after every twentieth. No write may be refused.
+async fn put_all(server: &Server, keys: impl Iterator<Item = u64>) {
+    for (nth, key) in keys.enumerate() {
+        let put = ask(server.endpoint(), &sized_put_request(&key.to_string(), 100_000)).await;
+        if nth % 20 == 0 {
+            let revision = put.header.expect("a response has a header").revision;
+            ask(server.endpoint(), &pb::CompactionRequest { revision, physical: true }).await;
+        }
+    }
+}
+
+fn random_keys(seed: u64, count: u64) -> impl Iterator<Item = u64> {
+    let mut rng = Rng::new(seed);
+    (0..count).map(move |_| rng.next_u64() % KEYS)
+}
+
+/// Runs a test with a member that has such a store on a disk of 80 MB, and its log on another.
+fn with_half_full_disk(test: impl AsyncFnOnce(&mut Server)) {
     let dir = temp_dir();
     let Some(disk) = small_disk(&dir.path().join("data"), 80 << 20) else { return };
     let logs = format!("--wal-dir={}", dir.path().join("logs").display());
     let launch = launch(dir.path(), runtimes()[0]).with_flags(&[logs.as_str(), LONG_TIMEOUTS]);
     block_on(async {
         let mut server = with_a_key(launch.wrapped_in(&disk.enter())).await;
-        let mut rng = Rng::new(1);
-        for nth in 0..3 * KEYS {
-            let key = if nth < KEYS { nth } else { rng.next_u64() % KEYS };
-            let put = ask(server.endpoint(), &sized_put_request(&key.to_string(), 100_000)).await;
-            if nth % 20 == 0 {
-                let revision = put.header.expect("a response has a header").revision;
-                ask(server.endpoint(), &pb::CompactionRequest { revision, physical: true }).await;
-            }
-            if nth == 2 * KEYS {
-                server.kill();
-                server.revive().await;
-            }
-        }
+        put_all(&server, 0..KEYS).await;
+        test(&mut server).await;
         assert_has_key(&server);
+    });
+}
+
+#[test]
+fn a_store_of_40_mb_is_overwritten_on_a_disk_of_80_without_a_refusal() {
+    with_half_full_disk(async |server| {
+        put_all(server, random_keys(1, KEYS)).await;
+        server.revive().await;
+        put_all(server, random_keys(2, KEYS)).await;
+    });
+}
+
+#[test]
+fn a_checkpoint_for_a_full_share_gives_way_to_writes_and_is_taken_again() {
+    with_half_full_disk(async |server| {
+        let Some(share) = small_disk(&server.launch.dir.join("share"), 4 << 20) else { return };
+        let url = format!("--archive-url=file://{}", share.path_from_outside().display());
+        server.launch.add_flags(&[
+            url.as_str(),
+            "--archive-compression=false",
+            "--archive-interval=1s",
+        ]);
+        server.restart().await;
+        server.wait_for_log("the archive cannot be written").await;
+        put_all(server, random_keys(1, 2 * KEYS)).await;
+        server.wait_for_log("the archive gives up a checkpoint").await;
+        share.resize(Some(1 << 30)).expect("a mounted volume can be resized");
+        server.wait_for_log("archived a checkpoint").await;
     });
 }

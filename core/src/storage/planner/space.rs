@@ -26,6 +26,9 @@ const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 const MEASURE_INTERVAL_WAITING: Duration = Duration::from_millis(10);
 /// How long writes wait for room. They get their refusal, and the cluster another leader, before they time out.
 const WAIT_MAX: Duration = Duration::from_secs(4);
+/// How long they wait before a backup must give up its view. Most waits end sooner, and a backup that began anew at
+/// each of them would never finish on a small disk.
+const VIEW_PATIENCE: Duration = Duration::from_millis(500);
 /// The pause after repeated failures to allocate.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// A disk counts as full for at least so long, since each change moves clients and leadership.
@@ -71,8 +74,8 @@ pub(super) struct SpaceLedger {
     rewrite_bytes: u64,
     /// Whether writes wait for room.
     holds_writes: bool,
-    /// When they stop waiting at the latest.
-    waits_until: Option<Instant>,
+    /// Since when they wait, also once they have waited too long and pass again.
+    waits_since: Option<Instant>,
     /// The plans in flight that allocate.
     allocating: Vec<(u64, Vec<DiskOp>)>,
     /// Plans whose allocation has failed.
@@ -199,8 +202,8 @@ impl Planner {
         let is_freeing = is_node_freeing || self.is_freeing() || is_exhausted && rollback.can_yield;
         let may_wait = is_tight && is_freeing && !self.is_disk_full;
         let space = &mut self.space;
-        space.waits_until = may_wait.then(|| space.waits_until.unwrap_or(now.after(WAIT_MAX)));
-        space.holds_writes = space.waits_until.is_some_and(|at| now < at);
+        space.waits_since = may_wait.then(|| space.waits_since.unwrap_or(now));
+        space.holds_writes = space.waits_since.is_some_and(|since| now.since(since) < WAIT_MAX);
         let is_last_resort = is_exhausted && !space.holds_writes && !rollback.can_yield;
         if is_last_resort || self.is_disk_full {
             self.removals.extend(self.log.shed_unarchived());
@@ -234,6 +237,13 @@ impl Planner {
     #[must_use]
     pub fn holds_writes(&self) -> bool {
         self.space.holds_writes
+    }
+
+    /// Whether writes need the room of removed files that old views keep on the disk.
+    #[must_use]
+    pub fn needs_views_released(&self, now: Instant) -> bool {
+        let has_waited = self.space.waits_since.is_some_and(|it| now.since(it) >= VIEW_PATIENCE);
+        self.space.unlinked() > 0 && (has_waited || self.is_disk_full)
     }
 
     /// Gives up what the next start does not need, since etcd may take over the disk. The driver repeats this

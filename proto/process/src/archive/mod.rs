@@ -9,6 +9,7 @@ mod age;
 mod claim;
 mod log;
 mod segments;
+mod snapshot;
 mod thread;
 
 pub use thread::ObjectArchive;

@@ -4,6 +4,7 @@ use super::age::SharedAge;
 use super::claim::claim;
 use super::log::{ArchiveLog, RequestKind};
 use super::segments::SegmentDir;
+use super::snapshot::HeldSnapshot;
 use crate::clock::SystemClock;
 use crate::clock::executor;
 use keel_core::archive::{
@@ -14,7 +15,7 @@ use keel_host::{Failure, Time};
 use keel_server::archive::{ArchiveParts, ArchiveWriter};
 use keel_storage::ArchiveStore;
 use keel_storage::compression::compress;
-use keel_wire::files::bbolt::{Contents, Export, check_names, export};
+use keel_wire::files::bbolt::{Contents, check_names, export};
 use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
@@ -62,7 +63,7 @@ struct ArchiveThread {
     parts: ArchiveParts,
     planner: ArchivePlanner,
     segments: SegmentDir,
-    snapshot: Option<Export>,
+    snapshot: HeldSnapshot,
     clock: SystemClock,
     log: ArchiveLog,
     age: SharedAge,
@@ -92,7 +93,7 @@ impl ArchiveThread {
             parts,
             planner,
             segments,
-            snapshot: None,
+            snapshot: HeldSnapshot::default(),
             clock,
             log,
             age,
@@ -149,7 +150,7 @@ impl ArchiveThread {
             self.carry_out(task).await;
         }
         if !self.planner.reads_snapshot() {
-            self.snapshot = None;
+            self.snapshot = HeldSnapshot::default();
         }
         self.parts.turn.keep_after(self.planner.needed_after());
         let now = self.clock.now();
@@ -186,9 +187,11 @@ impl ArchiveThread {
                 let read = self.parts.handle.read().await;
                 read.map(|view| TaskResult::Confirmed(view.index)).unwrap_or(TaskResult::Failed)
             }
+            ArchiveTask::TakeSnapshot if self.parts.turn.must_give_way() => TaskResult::Failed,
             ArchiveTask::TakeSnapshot => self.take_snapshot().await,
             ArchiveTask::ReadPiece { bytes } => {
-                let piece = self.snapshot.as_mut().map_or(Ok(None), |it| it.try_next_piece(bytes));
+                let piece =
+                    self.snapshot.file().as_mut().map_or(Ok(None), |it| it.try_next_piece(bytes));
                 let piece =
                     piece.inspect_err(|why| self.failed(RequestKind::Write, &why.to_string()));
                 // An empty piece abandons the checkpoint.
@@ -306,7 +309,7 @@ impl ArchiveThread {
             hash: hash.hash,
             bytes: file.total_len(),
         };
-        self.snapshot = Some(file);
+        self.snapshot = HeldSnapshot::new(file, &self.parts, self.clock.clone());
         // The checkpoint may make up for a loss, which has taken the labels, too.
         if let Some((_, due)) = &mut self.claimed {
             *due = self.clock.now();

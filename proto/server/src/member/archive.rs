@@ -95,6 +95,7 @@ struct SharedTurn {
     owner: ArchiveOwner,
     writes: AtomicBool,
     needed_after: AtomicU64,
+    must_give_way: AtomicBool,
 }
 
 impl ArchiveTurn {
@@ -115,6 +116,17 @@ impl ArchiveTurn {
 
     pub(super) fn needed_after(&self) -> Index {
         Index(self.0.needed_after.load(Ordering::Relaxed))
+    }
+
+    /// Whether the archive must hold no snapshot, because writes need the room of its files.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn must_give_way(&self) -> bool {
+        self.0.must_give_way.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn demand_room(&self, is_needed: bool) {
+        self.0.must_give_way.store(is_needed, Ordering::Relaxed);
     }
 
     /// Decides whose turn it is. The leader writes: no other member has a newer log. A leader of etcd's or

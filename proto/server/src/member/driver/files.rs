@@ -161,6 +161,9 @@ impl<H: Host> MemberFiles<H> {
         if self.planner.is_disk_short() {
             self.disk.reclaim();
         }
+        if let Some((turn, _)) = &self.archive {
+            turn.demand_room(self.planner.needs_views_released(now));
+        }
         inputs
     }
 
