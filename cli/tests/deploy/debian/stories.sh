@@ -62,8 +62,15 @@ no_diversions() {
   [ -z "$(find /etc /usr -name 'etcd*.distrib*')" ]
 }
 
+# Installs the package where nothing asks for a service, and then does what its message says.
+install_and_enable() {
+  [[ $(apt install /mnt/keel.deb 2>&1) == *'systemctl enable --now etcd'* ]]
+  state_is inactive
+  systemctl enable --now etcd
+}
+
 story_fresh() {
-  apt install /mnt/keel.deb
+  install_and_enable
   serves keel
   intact keel
   systemctl is-enabled etcd
@@ -91,8 +98,28 @@ story_fresh() {
   serves keel
 }
 
+# As under the kubelet, etcd runs as root and without etcd.service. The host has had etcd-server before.
+story_beside_another_etcd() {
+  apt install /mnt/trixie/*
+  cp /usr/bin/etcd /opt/etcd
+  echo ETCD_NAME=earlier >>$settings
+  apt remove etcd-server
+  rm -r /var/lib/etcd
+  systemd-run --unit other --property Type=notify /opt/etcd --data-dir /var/lib/etcd
+  etcdctl put key value
+  local package
+  for package in keel next; do
+    apt install /mnt/$package.deb
+    state_is inactive
+    [ "$(systemctl is-enabled etcd)" = disabled ]
+    [ "$(stat --format %U /var/lib/etcd)" = root ]
+  done
+  systemctl restart other
+  [ "$(etcdctl get key --print-value-only)" = value ]
+}
+
 story_unit() {
-  apt install /mnt/keel.deb
+  install_and_enable
   serves keel
   [ -z "$(systemd-analyze verify etcd.service 2>&1)" ]
   systemd-analyze security --threshold=25 etcd.service
@@ -222,6 +249,7 @@ story_upgrade_of_debian() {
 
 # As while an image is built.
 story_without_systemd() {
+  echo ETCD_NAME=image >$settings
   unshare --mount sh -ec 'mount -t tmpfs tmpfs /run; dpkg -i /mnt/keel.deb; dpkg --purge keel; dpkg -i /mnt/keel.deb'
   [ ! -e /var/lib/etcd/default ]
   systemctl daemon-reload
