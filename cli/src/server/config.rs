@@ -2,7 +2,7 @@
 
 use super::archive::archive;
 use super::authentication::authentication;
-use super::autopilot::{autopilot, overruled};
+use super::autopilot::{self, autopilot, overruled};
 use super::discovery::{self, has_begun};
 use super::gates::FeatureGates;
 use super::log::logs;
@@ -296,7 +296,9 @@ fn node(
         lease_checkpoint: gates.on("LeaseCheckpoint"),
         quota_bytes: if quota == 0 { QUOTA_DEFAULT } else { quota },
         strict_reconfig: settings.parsed(flag!("strict-reconfig-check"))?,
-        learners_max: settings.parsed(flag!("max-learners"))?,
+        // The autopilot removes a member that has lost its files, and takes it back as a learner.
+        learners_max: usize::from(autopilot::is_on(settings))
+            .max(settings.parsed(flag!("max-learners"))?),
         auto_compaction: auto_compaction(settings)?,
     })
 }

@@ -84,22 +84,32 @@ pub fn admission(id: NodeId, survey: &Survey, may_found_alone: bool) -> Admissio
     if survey.knows_removed(id).is_some() {
         return Admission::DrawId;
     }
-    let sources = survey.running().filter(|(url, it)| {
-        it.cluster.members.contains_key(&id) && !survey.reports[*url].declared.is_empty()
-    });
-    // One without a leader may still be starting, and the leader has enough to do.
-    let source =
-        sources.max_by_key(|(_, it)| (it.leader != NodeId::NONE, it.leader != it.id, it.applied));
-    let decided = match (Evidence::of_survey(survey, source.is_some()).past(), source) {
-        (Past::New, Some((url, it))) => {
-            Ok(Admission::Join { from: url.clone(), source: it.id, cluster: it.cluster.id })
-        }
+    let join = joins(id, survey).into_iter().next();
+    let decided = match (Evidence::of_survey(survey, join.is_some()).past(), join) {
+        (Past::New, Some(join)) => Ok(join),
         (Past::Wiped, _) => rejoin(survey),
         _ if !survey.own().declared.contains(&survey.me) => Err(Wait::Undeclared),
         (Past::Unknown(silent), _) => Err(Wait::Silent(silent)),
         (Past::New, None) => bootstrap(survey, may_found_alone).map(Admission::Found),
     };
     decided.unwrap_or_else(Admission::Wait)
+}
+
+/// A join from each member that lists this id, the best source first.
+pub(crate) fn joins(id: NodeId, survey: &Survey) -> Vec<Admission> {
+    let mut sources = Vec::from_iter(survey.running().filter(|(url, it)| {
+        it.cluster.members.contains_key(&id) && !survey.reports[*url].declared.is_empty()
+    }));
+    // One without a leader may still be starting, and the leader has enough to do.
+    sources.sort_by_key(|(_, it)| (it.leader != NodeId::NONE, it.leader != it.id, it.applied));
+    let sources = sources.into_iter().rev();
+    sources
+        .map(|(url, it)| Admission::Join {
+            from: url.clone(),
+            source: it.id,
+            cluster: it.cluster.id,
+        })
+        .collect()
 }
 
 fn rejoin(survey: &Survey) -> Result<Admission, Wait> {

@@ -35,6 +35,7 @@ mod standing;
 mod tests;
 mod wait;
 
+pub(crate) use admission::joins;
 pub use admission::{Admission, Bootstrap, Origin, admission};
 #[doc(hidden)]
 pub use bootstrap::Descent;

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::autopilot::{
     self, Admission, Bootstrap, MemberStage, Peers, QuarantineReason, Standing, Survey, admission,
-    ahead_of_own_log, best_survivor, has_replacement, may_restore_copy, rival_at_start,
+    ahead_of_own_log, best_survivor, has_replacement, joins, may_restore_copy, rival_at_start,
     wait_for_leader, wait_for_place,
 };
 use crate::rng::Rng;
@@ -83,6 +83,8 @@ pub struct StartMachine {
     voted_until: Term,
     /// The peers' agreement to bootstrap, while the archive is checked.
     agreement: Option<Bootstrap>,
+    /// How often it has begun to copy a state.
+    join_attempts: usize,
     backoff: Backoff,
 }
 
@@ -110,6 +112,7 @@ impl StartMachine {
             member: FoundMember::default(),
             voted_until: Term::default(),
             agreement: None,
+            join_attempts: 0,
             backoff: Backoff::default(),
         }
     }
@@ -470,6 +473,12 @@ impl StartMachine {
             self.backoff = Backoff::default();
         } else if let Some(reason) = self.backoff.skip() {
             return self.wait(reason);
+        }
+        if let Admission::Join { .. } = admission {
+            // A source may refuse for good, as one does whose state is corrupt, so they take turns.
+            let mut all = joins(vacancy.id, survey);
+            admission = all.swap_remove(self.join_attempts % all.len());
+            self.join_attempts += 1;
         }
         match admission {
             Admission::Wait(wait) => self.wait(wait),

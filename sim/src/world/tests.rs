@@ -17,10 +17,17 @@ const WORLD: &str = "level world\nclients 1\nwatchers 0";
 const AUTOPILOT: &str = "level autopilot";
 
 /// The level, the seconds of the run, and its other lines. All members are started again at its end.
-const STORIES: [(&str, u64, &str, Meddle); 7] = [
+const STORIES: [(&str, u64, &str, Meddle); 8] = [
     (WORLD, 6, "members 5\nat 3s wipe-disk n2\nat 3s kill n3\nat 3s start n2", |_, _| {}),
     (WORLD, 4, "members 1\nrollback 1000\nat 2s kill n1", let_etcd_run),
     (AUTOPILOT, 8, "at 7s wipe-disk n2", |_, _| {}),
+    // Only a leader without the autopilot lets a member keep its id.
+    (
+        AUTOPILOT,
+        16,
+        "at 6s toggle-autopilot n1\nat 6s toggle-autopilot n3\nat 9s wipe-disk n2\nat 11s start n2\nat 13s start n2",
+        |_, _| {},
+    ),
     (AUTOPILOT, 6, "at 5s kill n2", put_files_back),
     (AUTOPILOT, 7, "archive 1s\nat 6s wipe-disk all", |_, _| {}),
     (AUTOPILOT, 6, "members 2\nat 5s wipe-disk n2", |_, _| {}),

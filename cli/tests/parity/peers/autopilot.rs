@@ -19,10 +19,10 @@ fn a_rolling_restart_takes_over_three_members_of_etcd() {
             writer.goes_on(&places).await;
         }
         places.at_rest().await;
+        assert_eq!(places.ctl(&[0], "member list").ok(), before, "they are the same members");
         places.lose(0);
         places.start(0);
         places.at_rest().await;
-        assert_eq!(places.ctl(&[0], "member list").ok(), before, "they are the same members");
         writer.check(&places).await;
     });
 }

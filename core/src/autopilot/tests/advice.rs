@@ -157,3 +157,10 @@ fn copies_of_a_confirmed_move_wait_again_and_leave_their_originals_alone() {
     assert!(hosts.serve(), "{:?}", hosts.activities());
     assert_eq!(hosts.member(&url(4)).id, id);
 }
+
+#[test]
+fn a_lost_member_rejoins_although_the_follower_refuses_its_state() {
+    let mut hosts = formed();
+    hosts.play("corrupt 2, wipe 3, start 3");
+    assert!(hosts.serve() && hosts.history.contains("m2 refuses"), "{:?}", hosts.history);
+}

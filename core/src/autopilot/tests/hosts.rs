@@ -42,6 +42,8 @@ pub(super) struct ModelHosts {
     is_raft_cut: bool,
     /// The hosts that take calls only from each other.
     firewalled: Peers,
+    /// The hosts that give nobody their state.
+    corrupt: Peers,
     is_unmounted: bool,
     archive: Vec<ArchivedCluster>,
     /// All that was waited for.
@@ -107,6 +109,7 @@ impl ModelHosts {
                 self.directories.insert(at.clone(), ModelDirectory { stage, member: None });
             }
             ("sicken", _) => urls.iter().for_each(|url| self.process(url).is_sick = true),
+            ("corrupt", _) => self.corrupt.extend(urls),
             ("firewall", _) => self.firewalled = urls.into_iter().collect(),
             ("cut" | "heal", []) => self.is_raft_cut = verb == "cut",
             ("unmount" | "mount", []) => self.is_unmounted = verb == "unmount",
@@ -236,6 +239,11 @@ impl ModelHosts {
                     };
                 }
                 StartAction::CheckArchive => event = StartEvent::Archive(self.listing()),
+                StartAction::Fetch(StateSource::Join { url, .. })
+                    if self.corrupt.contains(&url) =>
+                {
+                    event = StartEvent::Failed(format!("{url} refuses"));
+                }
                 StartAction::Fetch(source) => match self.fetch(at, source) {
                     Ok(member) => fetched = Some(member),
                     Err(wait) => event = StartEvent::Failed(wait.to_string()),
