@@ -162,6 +162,8 @@ pub(crate) struct ObjectMap {
     pub(crate) garbles: Option<Dice>,
     /// Whether it lists each folder twice, as pages that overlap do.
     pub(crate) repeats_folders: bool,
+    /// How many further snapshots the member gives up after their first piece.
+    lost_snapshots: usize,
 }
 
 impl ObjectMap {
@@ -277,6 +279,11 @@ impl ObjectMap {
                 bytes: 100,
                 ..SnapshotInfo::default()
             }),
+            ArchiveTask::ReadPiece { .. } if self.lost_snapshots > 0 => {
+                let is_begun = self.objects.values().any(|it| it == "first piece");
+                self.lost_snapshots -= usize::from(is_begun);
+                TaskResult::Piece(if is_begun { Bytes::new() } else { "first piece".into() })
+            }
             ArchiveTask::ReadPiece { bytes } => {
                 TaskResult::Piece(Bytes::from(vec![7; bytes.min(100)]))
             }
@@ -397,6 +404,22 @@ fn a_restored_cluster_begins_a_line_of_its_own() {
     write(&mut late, 400, 9);
     let notes = store.archive(&late, 5, &mut planner());
     assert!(matches!(notes[0], ArchiveNote::Begun { line } if Some(line) > newest), "{notes:?}");
+}
+
+#[test]
+fn checkpoints_that_are_given_up_leave_no_pieces_and_a_whole_one_follows() {
+    let options = ArchiveOptions::new(CLUSTER, NodeId(1), INTERVAL, MONTH);
+    let mut planner = ArchivePlanner::new(options, Instant(0));
+    let (mut store, mut log) =
+        (ObjectMap { lost_snapshots: 3, ..ObjectMap::default() }, MemberLog::new());
+    write(&mut log, 0, 20);
+    let notes = store.archive(&log, 10, &mut planner);
+    assert!(
+        matches!(notes[..], [ArchiveNote::Begun { .. }, ArchiveNote::CheckpointArchived { .. }]),
+        "{notes:?}"
+    );
+    assert_eq!(store.lost_snapshots, 0);
+    assert!(store.objects.values().all(|it| it != "first piece"), "{:?}", store.objects.keys());
 }
 
 #[test]

@@ -18,6 +18,7 @@ use crate::archive::{ArchiveFormat, ArchiveManifest, ArchiveTask, SnapshotInfo, 
 use crate::storage::wal::{CommittedEntries, LogCursor, LogSource, Unreadable};
 use crate::types::{Index, Instant, Term};
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -109,6 +110,8 @@ pub(in crate::archive) struct TimelineWriter {
     /// Everything that was committed at this time is archived.
     complete_at: Instant,
     upload: Option<CheckpointUpload>,
+    /// The pieces of a checkpoint that was given up. Only a whole one starts a sweep, so they would pile up.
+    abandoned: Vec<String>,
     /// Whether a checkpoint is due however short the log is.
     needs_checkpoint: bool,
     /// Bytes of runs since the newest checkpoint. This writer's count before compression, as a restore replays them.
@@ -161,6 +164,7 @@ impl TimelineWriter {
             read_at: now,
             complete_at: now,
             upload: None,
+            abandoned: Vec::new(),
             needs_checkpoint: false,
             log_bytes: 0,
             ratio: is_compressed.then(CompressionRatio::default),
@@ -278,6 +282,10 @@ impl TimelineWriter {
             Some(upload) => {
                 let line = self.end.line.folder(self.options.cluster);
                 upload.task(&line, self.options.piece_bytes, self.format.of_manifest())
+            }
+            // One attempt is enough: a bucket may be meant to refuse it.
+            None if !self.abandoned.is_empty() => {
+                return Some(ArchiveTask::Delete { names: core::mem::take(&mut self.abandoned) });
             }
             // A snapshot holds memory, so none is taken for a store that fails.
             None if self.run_requests.is_paused(now) => return None,
@@ -436,6 +444,9 @@ impl TimelineWriter {
         match result {
             TaskResult::Piece(piece) if piece.is_empty() => {
                 // The snapshot is gone: there must be another one.
+                let line = self.end.line.folder(self.options.cluster);
+                let pieces = (0..).take(upload.manifest.pieces.len()).map(CheckpointObject::Piece);
+                self.abandoned = pieces.map(|piece| upload.name(&line, piece)).collect();
                 (self.upload, self.needs_checkpoint) = (None, true);
             }
             TaskResult::Piece(piece) => {
@@ -560,8 +571,12 @@ impl CheckpointUpload {
         self.size.bytes = self.size.bytes.saturating_add(created.unwrap_or(sent.len() as u64));
     }
 
+    fn name(&self, line: &str, object: CheckpointObject) -> String {
+        format!("{line}{}/{object}", self.folder)
+    }
+
     fn task(&self, line: &str, piece_bytes: usize, format: ArchiveFormat) -> ArchiveTask {
-        let name = |object: CheckpointObject| format!("{line}{}/{object}", self.folder);
+        let name = |object| self.name(line, object);
         if let Some(piece) = &self.piece {
             let number = u32::try_from(self.manifest.pieces.len() - 1).unwrap_or(u32::MAX);
             return ArchiveTask::Put {
