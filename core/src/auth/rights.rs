@@ -142,6 +142,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
         /// For any permissions, a range is permitted if and only if each of its keys is.
         #[test]
         fn a_span_is_held_where_each_key_is(

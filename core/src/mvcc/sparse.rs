@@ -229,6 +229,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
         #[test]
         fn it_is_an_ordered_map_whose_clones_do_not_change(
             steps in proptest::collection::vec((number(), 0..3), 0..200),

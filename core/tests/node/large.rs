@@ -80,7 +80,7 @@ fn txn() -> impl Strategy<Value = Txn> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig { cases: 64, rng_seed: prop::test_runner::RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn a_transaction_in_steps_has_the_effect_and_the_response_of_one_at_once(

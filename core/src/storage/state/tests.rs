@@ -212,7 +212,7 @@ fn unfinished_compaction(hash: u32) -> Option<UnfinishedCompaction> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 500, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 500, rng_seed: prop::test_runner::RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn frames_come_back_as_they_were(frames in list(frame(), 0..12)) {

@@ -562,6 +562,8 @@ pub(crate) mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
         /// Streams may open and close between the publication of a batch and its arrival at the
         /// hub.
         #[test]

@@ -250,6 +250,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
         /// The checksums are valid, the content is arbitrary.
         #[test]
         fn no_records_break_a_reader(records in vec(record(), 0..8), start in number()) {
