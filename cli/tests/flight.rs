@@ -13,12 +13,11 @@ use keel_testing::files::{self, temp_dir};
 use keel_testing::server::{Server, alone};
 use keel_testing::tool::{Tool, ToolOutput};
 use keel_testing::wait::until;
-use keel_testing::{assert_contains, block_on, ours, runtimes, skipped};
+use keel_testing::{assert_contains, block_on, cannot_run, ours, runtimes};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Command;
 use std::{fs, io};
 
 /// Number of concurrent puts.
@@ -276,9 +275,11 @@ fn a_recording_stays_within_its_size_and_goes_on() {
 /// server, which ends with it.
 #[test]
 fn a_full_recorder_disk_is_the_recorders_own_affair() {
-    let may = Command::new("unshare").args(["-m", "mount", "-t", "tmpfs", "none", "/mnt"]).output();
+    let may = keel_testing::command("unshare")
+        .args(["-m", "mount", "-t", "tmpfs", "none", "/mnt"])
+        .output();
     if !may.is_ok_and(|may| may.status.success()) {
-        return skipped("no mount namespace can be made here");
+        cannot_run("no mount namespace can be made here");
     }
     block_on(async {
         let dir = temp_dir();
@@ -343,7 +344,7 @@ fn a_server_that_breaks_an_assertion_under_load_breaks_it_again_in_the_replay() 
         let (from, script) = (dir.path().join("from"), dir.path().join("etcd"));
         files::write(&source, BACK);
         // Rust uses it as its linker, so it is installed.
-        let mut compiler = Command::new("cc");
+        let mut compiler = keel_testing::command("cc");
         compiler.arg(format!("-DFROM=\"{}\"", from.display())).args(["-shared", "-fPIC", "-o"]);
         ToolOutput::of(compiler.arg(&library).arg(&source)).ok();
         let (etcd, library) = (ours(), library.display());

@@ -4,7 +4,7 @@
 use keel_testing::files::temp_dir;
 use keel_testing::server::Server;
 use keel_testing::terminal::{Terminal, terminate};
-use keel_testing::tool::ToolOutput;
+use keel_testing::tool::{ToolOutput, UNHURRIED};
 use keel_testing::{assert_contains, ours};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -59,14 +59,17 @@ const WORK: [Work; 6] = [
 /// A server with a key to mirror.
 fn server_with_a_key() -> Server {
     let server = Server::start(&ours());
-    server.ctl().ok("put here/key value");
+    server.unhurried_ctl().ok("put here/key value");
     server
 }
 
 fn command(work: &Work, server: &Server, dir: &Path) -> Command {
     let endpoint = server.endpoint();
-    let mut command = Command::new(work.tool);
+    let mut command = keel_testing::command(work.tool);
     command.args(work.words.iter().map(|word| if *word == "ENDPOINT" { endpoint } else { word }));
+    if work.tool == CTL {
+        command.args(UNHURRIED);
+    }
     command.env("ETCDCTL_ENDPOINTS", endpoint).current_dir(dir);
     command
 }
@@ -120,7 +123,7 @@ fn long_work_draws_nothing_into_a_pipe() {
 
 /// Waits until a key with this prefix was written.
 fn wait_for_a_key(server: &Server, prefix: &str) {
-    let mut watch = server.ctl().spawn(&["watch", "--rev", "1", "--prefix", prefix]);
+    let mut watch = server.unhurried_ctl().spawn(&["watch", "--rev", "1", "--prefix", prefix]);
     assert_eq!(watch.next_lines(1), ["PUT"], "expected a key below {prefix}");
 }
 
@@ -130,7 +133,7 @@ fn a_live_report_leaves_the_terminal_as_it_was() {
     let ends: [fn(&mut Terminal); 2] =
         [|terminal| terminal.terminate(), |terminal| terminal.press("q")];
     for end in ends {
-        let mut terminal = Terminal::start(server.ctl().command("top --interval=100ms"));
+        let mut terminal = Terminal::start(server.unhurried_ctl().command("top --interval=100ms"));
         assert!(terminal.wait_for(&["ENDPOINT"]), "it ends by itself");
         end(&mut terminal);
         let (drawn, status) = terminal.wait();
@@ -141,7 +144,7 @@ fn a_live_report_leaves_the_terminal_as_it_was() {
 
 #[test]
 fn a_password_is_not_shown() {
-    let mut shell = Command::new("sh");
+    let mut shell = keel_testing::command("sh");
     shell.args(["-c", "\"$0\" user add ann; stty -a", CTL]);
     let mut terminal = Terminal::start(shell);
     let typed = [("Password of ann: ", "secret"), ("again for confirmation: ", "mistyped")];
@@ -161,7 +164,7 @@ fn a_reader_that_goes_away_is_no_failure_to_report() {
     for tool in [CTL, UTL, env!("CARGO_BIN_EXE_etcd")] {
         let (reader, writer) = std::io::pipe().expect("there is a pipe to be had");
         drop(reader);
-        let output = ToolOutput::of(Command::new(tool).arg("--help").stdout(writer));
+        let output = ToolOutput::of(keel_testing::command(tool).arg("--help").stdout(writer));
         assert_eq!((output.status.code(), output.stderr.as_str()), (Some(141), ""), "{tool}");
     }
 }

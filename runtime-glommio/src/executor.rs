@@ -86,9 +86,7 @@ pub(crate) fn run_test<T>(test: impl Future<Output = T>) -> T {
 mod tests {
     use super::*;
     use crate::net::{Ring, RingListener};
-    use crate::probe;
     use keel_host::{Host, Time, yield_now};
-    use keel_runtime_testing::skipped;
     use keel_server::Listener;
     use std::cell::Cell;
     use std::rc::Rc;
@@ -98,10 +96,8 @@ mod tests {
     const TURNS_MAX: u32 = 2_000_000;
 
     #[test]
+    #[ignore = "needs io_uring"]
     fn the_ring_is_polled_beside_a_task_that_never_waits() {
-        if let Err(failure) = probe() {
-            return skipped(failure);
-        }
         let ring = Ring::machine();
         run_test(async {
             let any = ([127, 0, 0, 1], 0).into();

@@ -7,7 +7,6 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use keel_host::{Host, Logger, Spawner, Stop};
-use keel_runtime_testing::skipped;
 use keel_server::api::RequestBody;
 use keel_server::config::{Level, Limits, LogFormat};
 use keel_server::telemetry::audit::ClientInfo;
@@ -26,12 +25,8 @@ async fn echo(request: Request<RequestBody>, _: Arc<ClientInfo>) -> Response<Bod
     Response::new(Body::new(Full::new(body)))
 }
 
-/// Runs `client` against a server, then stops the server and waits for its end. Skipped if io_uring
-/// is not available.
+/// Runs `client` against a server, then stops the server and waits for its end.
 fn with_server<F: Future<Output = ()>>(client: impl FnOnce(Ring, SocketAddr, Stop) -> F) {
-    if let Err(failure) = crate::probe() {
-        return skipped(failure);
-    }
     crate::executor::run_test(async move {
         let ring = Ring::machine();
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -85,6 +80,7 @@ fn grpc_request(path: &str, timeout: &str) -> Request<Full<Bytes>> {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn both_protocols_share_the_port() {
     with_server(|ring, addr, _| async move {
         let mut sender = connect(&ring, addr).await;
@@ -101,6 +97,7 @@ fn both_protocols_share_the_port() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn what_does_not_fit_the_socket_arrives_whole() {
     with_server(|ring, addr, _| async move {
         let mut sender = connect(&ring, addr).await;
@@ -115,6 +112,7 @@ fn what_does_not_fit_the_socket_arrives_whole() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_connection_beyond_the_bound_waits_for_another_to_end() {
     with_server(|ring, addr, _| async move {
         let (mut first, mut second) = (connect(&ring, addr).await, connect(&ring, addr).await);
@@ -137,6 +135,7 @@ fn a_connection_beyond_the_bound_waits_for_another_to_end() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_deadline_ends_a_call() {
     with_server(|ring, addr, _| async move {
         let mut sender = connect(&ring, addr).await;
@@ -147,6 +146,7 @@ fn a_deadline_ends_a_call() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_stop_lets_a_call_finish_and_takes_no_new_connection() {
     with_server(|ring, addr, stop| async move {
         let mut sender = connect(&ring, addr).await;

@@ -159,7 +159,7 @@ pub fn guards() -> Result<Vec<Guard>, String> {
     let worlds = fs::read_dir(dir.join("world")).map_err(unread)?;
     for entry in fs::read_dir(&dir).map_err(unread)?.chain(autopilots).chain(worlds) {
         let path = entry.map_err(unread)?.path();
-        if !path.is_file() {
+        if path.extension().is_none_or(|ending| ending != "txt") {
             continue;
         }
         let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();

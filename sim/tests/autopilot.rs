@@ -1,29 +1,8 @@
-//! Whole servers with the autopilot. `cargo sim explore --level autopilot` runs more seeds.
+//! Whole servers with the autopilot. `runs.rs` has the scenarios and seeds.
 
 use keel_sim::Scenario;
-use keel_sim::coverage::{Coverage, CoveragePoint};
-use keel_sim::explore::explore;
-use keel_sim::plan::{Level, Plan};
-use keel_sim::scenario::run_scenario;
+use keel_sim::plan::Plan;
 use keel_sim::world::world_twice;
-use std::fs;
-use std::path::Path;
-
-#[test]
-fn scenarios_end_as_expected_and_reach_all_that_the_autopilot_does() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/autopilot");
-    let mut reached = Coverage::default();
-    for entry in fs::read_dir(dir).expect("the scenarios are there") {
-        let path = entry.expect("an entry can be read").path();
-        let text = fs::read_to_string(&path).expect("a scenario can be read");
-        let result = run_scenario(&text).expect("it is a plan");
-        assert_eq!(result.failure_reason, None, "{}", path.display());
-        reached.add(&result.reached_points);
-    }
-    for point in CoveragePoint::ALL.into_iter().filter(|point| point.needs_the_autopilot()) {
-        assert!(reached.times(point) > 0, "{point} is not reached");
-    }
-}
 
 /// No invariant forbids two clusters after a recovery, since they may be cut off from each other.
 #[test]
@@ -51,13 +30,6 @@ fn a_leader_reports_a_lost_quorum_before_its_step_times_out() {
     let killed = events.iter().position(|it| it.contains("kill others")).expect("it happens");
     assert!(events[killed - 1].contains("committing a desired membership"), "{events:#?}");
     assert!(events[killed + 1].contains("waiting for a quorum"), "{events:#?}");
-}
-
-#[test]
-fn seeds_are_clean() {
-    for seed in 1..4 {
-        assert_eq!(explore(Level::Autopilot, seed).failed, None, "seed {seed}");
-    }
 }
 
 #[test]

@@ -1,8 +1,8 @@
-//! Availability in the simulator: the library of outages, the known failures, and gray faults.
+//! Availability in the simulator: elections, the known failures, and gray faults.
 
 use keel_sim::Scenario;
 use keel_sim::known_failures::KnownFailure;
-use keel_sim::scenario::{Platform, ScenarioFile};
+use keel_sim::scenario::ScenarioFile;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -20,33 +20,6 @@ fn folder(name: &str) -> BTreeMap<String, ScenarioFile> {
 
 fn scenario(text: &str) -> Scenario {
     Scenario::parse(&text.replace("; ", "\n")).expect(text)
-}
-
-#[test]
-fn each_outage_ends_as_expected_and_is_in_the_manual() {
-    let (outages, manual) = (folder("outages"), include_str!("../../docs/reference/outages.md"));
-    assert!(outages.len() >= 12);
-    for (name, file) in outages {
-        let source = file.scenario.why.iter().find_map(|line| line.strip_prefix("Source: "));
-        assert!(manual.contains(&name) && manual.contains(source.expect(&name)), "{name}");
-        assert!(!file.scenario.objectives.is_empty(), "{name} expects nothing");
-        Scenario::parse_for(&file.scenario.to_string(), Platform::Real).expect(&name);
-        let report = file.scenario.run();
-        assert_eq!(file.failure(&report), None, "{name}: {}", report.availability);
-    }
-}
-
-/// With fewer clients than the files have, since whole servers are slow in a debug build.
-#[test]
-fn one_sick_member_of_three_or_five_costs_what_the_manual_says() {
-    for (name, mut file) in folder("sick") {
-        assert!(include_str!("../../docs/reference/sick-members.md").contains(&name), "{name}");
-        for members in [3, 5] {
-            (file.scenario.knobs.members, file.scenario.knobs.clients) = (members, 5);
-            let report = file.scenario.run();
-            assert_eq!(file.failure(&report), None, "{name} of {members}: {}", report.availability);
-        }
-    }
 }
 
 /// Both survivors campaign while their disks hang. When the disks are back, neither has a slow voter to wait for.

@@ -1,38 +1,18 @@
-//! Checks that mutants are found: those that need few seeds, and the command line. `cargo sim
-//! mutants` tests all of them.
+//! The search for mutants, and its command line. `runs.rs` has a test for each mutant.
 #![cfg(debug_assertions)]
 
 use keel_core::mutant::Mutation;
-use keel_sim::mutants::{FAST, detect, guards, why_harmless};
+use keel_sim::mutants::{FAST, detect, why_harmless};
 use std::fs;
 use std::process::{Command, Output};
 
-/// Enough seeds to find each fast mutant many times.
-const SEEDS: std::ops::Range<u64> = 1..100;
-
-/// The only test here that activates mutants in this process: they affect all of its threads.
+/// The only test here that activates a mutant in this process: it affects all threads.
 #[test]
-fn what_a_few_seeds_find_is_found() {
-    let hidden: Vec<_> = FAST
-        .iter()
-        .map(|mutant| detect((*mutant).into(), SEEDS))
-        .filter(|hunt| hunt.caught.is_none())
-        .collect();
-    assert!(hidden.is_empty(), "{hidden:?}");
-    // Afterwards no mutant is active, and a harmless one is not found.
+fn a_search_leaves_no_mutant_active_and_finds_no_harmless_one() {
+    assert!(detect(Mutation::Canary, 1..100).caught.is_some());
     let sound = Mutation::ALL.iter().find(|mutant| why_harmless(**mutant).is_some());
     let hunt = detect(*sound.expect("one of them is sound"), 1..4);
     assert_eq!((hunt.caught, hunt.tried), (None, 3));
-    stories_still_guard();
-}
-
-/// A scenario that guards against a mutant must have a different result with it.
-fn stories_still_guard() {
-    let scenarios = guards().expect("the scenarios are there");
-    assert!(!scenarios.is_empty(), "no story guards");
-    for guard in scenarios {
-        assert!(guard.check().caught.is_some(), "{} does not show {:?}", guard.name, guard.mutant);
-    }
 }
 
 fn command(line: &[&str]) -> (Output, String) {

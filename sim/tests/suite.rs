@@ -1,26 +1,10 @@
-//! The simulator's own suite: determinism, the scenarios, random seeds, and a power failure at each
-//! disk operation.
+//! The simulator's own suite: determinism, and a power failure at each disk operation.
 
-use keel_sim::coverage::{Coverage, CoveragePoint};
 use keel_sim::explore::explore;
-use keel_sim::scenario::{self, Level};
+use keel_sim::scenario::Level;
 use keel_sim::{Scenario, mutants};
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
-
-/// The scenario files of the core level.
-fn scenarios() -> Vec<PathBuf> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
-    let entries = fs::read_dir(dir).expect("the scenarios are there");
-    let mut files: Vec<PathBuf> =
-        entries.map(|entry| entry.expect("an entry can be read").path()).collect();
-    // Those of the world level are in a subdirectory.
-    files.retain(|path| path.is_file());
-    files.sort();
-    files
-}
 
 /// Runs the same plan in two processes: if the traces differ, no other result is reliable.
 #[test]
@@ -56,31 +40,6 @@ fn a_seed_does_not_feel_the_seeds_before_it() {
     assert_eq!(explore(Level::Core, 5).trace, alone);
 }
 
-/// `REWRITE=1` updates the events in the files; read the difference before you commit it.
-#[test]
-fn scenarios_happen_as_they_are_told() {
-    let rewrite = std::env::var_os("REWRITE").is_some();
-    let (mut wrong, mut places) = (Vec::new(), Coverage::default());
-    for path in scenarios() {
-        let text = fs::read_to_string(&path).expect("a scenario can be read");
-        let outcome =
-            scenario::run_scenario(&text).unwrap_or_else(|why| panic!("{}: {why}", path.display()));
-        places.add(&outcome.reached_points);
-        if rewrite {
-            fs::write(&path, &outcome.text).expect("a scenario can be written");
-        } else if let Some(why) = outcome.failure_reason {
-            wrong.push(format!("{}: {why}", path.display()));
-        }
-        let first = text.lines().next().unwrap_or_default();
-        assert!(first.starts_with("# "), "{} does not say why it is outcome", path.display());
-    }
-    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
-    // A coverage point that no scenario reaches is not tested.
-    let wanted = CoveragePoint::ALL.into_iter().filter(|place| !place.needs_the_autopilot());
-    let never: Vec<CoveragePoint> = wanted.filter(|place| places.times(*place) == 0).collect();
-    assert_eq!(never, []);
-}
-
 /// Bugs of etcd that once caused wrong results: for each there is a scenario whose result changes
 /// if a similar bug is activated.
 #[test]
@@ -95,37 +54,6 @@ fn each_of_etcds_bugs_has_a_story_that_guards_against_it() {
             stories.iter().any(|guard| tells(&guard.scenario)),
             "no story guards against #{issue}"
         );
-    }
-}
-
-#[test]
-fn seeds_are_clean() {
-    for seed in 1..100 {
-        let outcome = explore(Level::Core, seed);
-        assert_eq!(outcome.new_failure(), None, "seed {seed}");
-        assert!(!outcome.simulated_time.is_zero());
-    }
-}
-
-/// Each state that an archive can restore is one that the cluster had, whatever happens to the members
-/// and to the store meanwhile.
-#[test]
-fn an_archive_holds_what_the_cluster_had() {
-    for seed in 1..20 {
-        let mut plan = Scenario::random(Level::Core, seed);
-        plan.knobs.archive = Duration::from_millis(200);
-        plan.knobs.store_faults = 100;
-        assert_eq!(plan.run().violation, None, "{plan}");
-    }
-}
-
-/// Shadows affect nobody under any fault, catch up, and serve once they are promoted.
-#[test]
-fn members_may_join_as_shadows() {
-    let plans = (1..).map(|seed| Scenario::random(Level::Core, seed));
-    for mut plan in plans.filter(|plan| plan.to_string().contains("add-learner")).take(5) {
-        plan.knobs.shadow = 1;
-        assert_eq!(plan.run().violation, None, "{plan}");
     }
 }
 

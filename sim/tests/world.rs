@@ -2,17 +2,13 @@
 
 use keel_core::raft::{Body, Message};
 use keel_sim::coverage::CoveragePoint;
-use keel_sim::explore::explore;
 use keel_sim::plan::{Level, Plan};
 use keel_sim::walk::{Delivery, MessageContent, SentMessage};
 use keel_sim::world::{Leak, world_filmed, world_twice};
-use keel_sim::{Scenario, scenario, world};
+use keel_sim::{Scenario, world};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
-use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 use std::time::Duration;
 
 /// A short run with many kinds of faults.
@@ -114,44 +110,6 @@ fn who_asks_the_machine_is_seen() {
     for leak in [Leak::Date, Leak::Chance] {
         let broken = world_twice(&plan, Some(leak)).violation.expect("they differ");
         assert_eq!(broken.invariant, "determinism", "{leak:?}");
-    }
-}
-
-/// Every scenario of the world level has the expected result. Two run at once, since each takes
-/// seconds.
-#[test]
-fn stories_end_as_they_are_told() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/world");
-    let entries = fs::read_dir(dir).expect("the stories are there");
-    let paths: Vec<_> = entries.map(|entry| entry.expect("an entry can be read").path()).collect();
-    assert!(paths.len() >= 12, "{} stories", paths.len());
-    let next = AtomicUsize::new(0);
-    let tell = || {
-        let mut wrong = Vec::new();
-        while let Some(path) = paths.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let text = fs::read_to_string(path).expect("a story can be read");
-            assert!(text.starts_with("# "), "{} does not say why it is outcome", path.display());
-            let outcome = scenario::run_scenario(&text)
-                .unwrap_or_else(|why| panic!("{}: {why}", path.display()));
-            wrong.extend(outcome.failure_reason.map(|why| format!("{}: {why}", path.display())));
-        }
-        wrong
-    };
-    let wrong = thread::scope(|scope| {
-        let other = scope.spawn(tell);
-        let mut wrong = tell();
-        wrong.extend(other.join().expect("no story panics"));
-        wrong
-    });
-    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
-}
-
-#[test]
-fn seeds_are_clean() {
-    for seed in 1..6 {
-        let outcome = explore(Level::World, seed);
-        assert_eq!(outcome.failed, None, "seed {seed}");
-        assert!(!outcome.simulated_time.is_zero());
     }
 }
 

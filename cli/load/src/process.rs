@@ -233,7 +233,13 @@ impl Server {
 
     /// Starts a member without waiting for it.
     pub fn launch(launch: Launch) -> io::Result<Server> {
-        let child = spawn(&launch)?;
+        Server::launch_with(launch.command(), launch)
+    }
+
+    /// The same with a changed [command](Launch::command), for this start only.
+    #[doc(hidden)]
+    pub fn launch_with(command: Command, launch: Launch) -> io::Result<Server> {
+        let child = spawn(command, &launch)?;
         let (name, addr) = (launch.name.clone(), launch.client.clone());
         Ok(Server { name, addr, launch, child })
     }
@@ -266,7 +272,7 @@ impl Server {
 
     /// Starts it again without waiting for it.
     pub fn relaunch(&mut self) -> io::Result<()> {
-        self.child = spawn(&self.launch)?;
+        self.child = spawn(self.launch.command(), &self.launch)?;
         Ok(())
     }
 
@@ -343,10 +349,10 @@ impl Drop for Server {
     fn drop(&mut self) {}
 }
 
-fn spawn(launch: &Launch) -> io::Result<OwnedProcess> {
+fn spawn(mut command: Command, launch: &Launch) -> io::Result<OwnedProcess> {
     fs::create_dir_all(&launch.dir)?;
     let log = fs::File::create(launch.log_file())?;
-    OwnedProcess::spawn(launch.command().stdin(Stdio::null()).stdout(Stdio::null()).stderr(log))
+    OwnedProcess::spawn(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log))
 }
 
 /// A loopback address that is not in use, and was not returned before, in this process or in another one

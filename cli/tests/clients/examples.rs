@@ -3,16 +3,10 @@
 use crate::install;
 use keel_testing::server::{Server, Signal};
 use keel_testing::tool::{RunningTool, ToolOutput};
-use keel_testing::{files, ours, skipped};
+use keel_testing::{cannot_run, files, ours};
 use std::env;
 use std::path::Path;
 use std::process::Command;
-
-/// A lone member leads at once, so this only lengthens its request timeout and its shortest lease.
-const PATIENT: [&str; 1] = ["--election-timeout=50000"];
-/// The examples have an application's deadlines, which a saturated machine can miss. So one that
-/// exits with an error runs again, at a new server. A wrong output fails at once.
-const ATTEMPTS: usize = 3;
 
 /// The text of a page from one heading to the next.
 struct Section(String);
@@ -36,37 +30,30 @@ impl Section {
         found[0]
     }
 
-    /// The command that runs a block with keel in its `PATH`. A missing client is a skip.
-    fn program(&self, language: &str) -> Option<Command> {
+    /// The command that runs a block with keel in its `PATH`.
+    fn program(&self, language: &str) -> Command {
         let installed = install::example(language, self.block(language));
-        let mut command = installed.inspect_err(|why| skipped(why)).ok()?;
+        let mut command = installed.unwrap_or_else(|why| cannot_run(why));
         let path = env::var("PATH").expect("there is a PATH");
         command.env("PATH", format!("{}:{path}", ours().with_file_name("").display()));
-        Some(command)
+        command
     }
 }
 
 /// Starts an empty server, and tells the program its address.
 fn server_for(program: &mut Command) -> Server {
-    let server = Server::start_with(&ours(), &PATIENT);
+    let server = Server::start(&ours());
     program.env("ETCD_ENDPOINTS", server.endpoint());
     server
 }
 
 fn output_of(mut program: Command) -> String {
-    for _ in 0..ATTEMPTS {
-        let _server = server_for(&mut program);
-        let output = ToolOutput::of(&mut program);
-        if output.status.success() {
-            return output.stdout;
-        }
-        eprintln!("{output:?}");
-    }
-    panic!("the example has failed {ATTEMPTS} times");
+    let _server = server_for(&mut program);
+    ToolOutput::of(&mut program).ok()
 }
 
 fn connects(heading: &str, language: &str) {
-    let Some(program) = Section::read("connect.md", heading).program(language) else { return };
+    let program = Section::read("connect.md", heading).program(language);
     let introduction = Section::read("connect.md", "Connect an application");
     assert_eq!(output_of(program), introduction.block("text"));
 }
@@ -104,7 +91,7 @@ fn curl_connects() {
 #[test]
 fn the_watch_survives_a_restart_and_a_compaction() {
     let section = Section::read("watch.md", "The program");
-    let Some(mut program) = section.program("go") else { return };
+    let mut program = section.program("go");
     let mut server = server_for(&mut program);
     let mut watcher = RunningTool::start(&mut program);
     assert_eq!(watcher.next_lines(1), [section.block("text").trim_end()]);
@@ -115,8 +102,7 @@ fn the_watch_survives_a_restart_and_a_compaction() {
             watcher.signal(Signal::STOP);
             server.respawn().ready_blocking();
         }
-        let mut commands = step.program("sh").expect("a shell needs no installation");
-        commands.envs([("ETCDCTL_DIAL_TIMEOUT", "2m"), ("ETCDCTL_COMMAND_TIMEOUT", "2m")]);
+        let mut commands = step.program("sh");
         ToolOutput::of(commands.env("ETCDCTL_ENDPOINTS", server.endpoint())).ok();
         watcher.signal(Signal::CONT);
         assert_eq!(watcher.next_lines(1), [step.block("text").trim_end()], "{heading}");
@@ -126,14 +112,14 @@ fn the_watch_survives_a_restart_and_a_compaction() {
 #[test]
 fn the_fenced_write_is_refused_after_the_lock_is_lost() {
     let section = Section::read("lock.md", "The program");
-    let Some(program) = section.program("go") else { return };
+    let program = section.program("go");
     assert_eq!(output_of(program), section.block("text"));
 }
 
 #[test]
 fn the_retries_outlast_a_hung_server_and_count_each_order_once() {
     let section = Section::read("retries.md", "Apply a change exactly once");
-    let Some(mut program) = section.program("go") else { return };
+    let mut program = section.program("go");
     let server = server_for(&mut program);
     server.signal(Signal::STOP);
     let mut running = RunningTool::start(&mut program);
@@ -145,6 +131,6 @@ fn the_retries_outlast_a_hung_server_and_count_each_order_once() {
 #[test]
 fn an_applications_test_starts_its_own_server() {
     let section = Section::read("testing.md", "A server for each test");
-    let Some(program) = section.program("go") else { return };
+    let program = section.program("go");
     assert_eq!(output_of(program), section.block("text"));
 }

@@ -50,11 +50,8 @@ pub(crate) fn command(source: Source) -> Result<Command, Missing> {
         Source::Java => java(Path::new("Program")),
         Source::Python(file) => python().map(|dir| python_command(&dir, &[file])),
         Source::Rust => rust("client", include_str!("rust/main.rs")),
-        Source::Ours => Ok(Command::new(program("etcdctl"))),
-        Source::Theirs => {
-            let peers = releases::newest().ok_or("there is no etcdctl of etcd's")?;
-            Ok(Command::new(&peers.etcdctl))
-        }
+        Source::Ours => Ok(keel_testing::command(program("etcdctl"))),
+        Source::Theirs => Ok(keel_testing::command(&releases::newest().etcdctl)),
     }
 }
 

@@ -3,7 +3,7 @@
 //! anything.
 //!
 //! The clients come from their languages' registries, and are driven by the programs in the folders
-//! here. All of them take part in one series of restarts, and each test reports on one client.
+//! here. All of them take part in one series of restarts.
 //! `KEEL_SERVER=PROGRAM` tests another server, such as a real etcd; `KEEL_CLIENTS=NAME,NAME`
 //! selects clients, and `KEEL_ROUNDS` sets how often each member is restarted.
 //!
@@ -19,9 +19,8 @@ mod series;
 mod workloads;
 
 use install::Source;
-use keel_testing::{releases, skipped};
-use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use keel_testing::{block_on, cannot_run, releases};
+use std::process::Command;
 
 /// A client that takes part.
 pub(crate) struct Client {
@@ -54,78 +53,33 @@ const CLIENTS: &[Client] = &[
     client("etcds-etcdctl", Source::Theirs, &[]),
 ];
 
-/// The result of a client.
-#[derive(Clone)]
-pub(crate) enum Fared {
-    /// Why it could not take part.
-    Skipped(String),
-    /// What it lost, if anything.
-    Lost(Vec<String>),
+/// The clients that take part, each with the command that starts it.
+fn install_all() -> Vec<(&'static Client, Command)> {
+    let only = std::env::var("KEEL_CLIENTS").ok();
+    let is_chosen = |client: &&Client| {
+        only.as_ref().is_none_or(|only| only.split(',').any(|name| name == client.name))
+    };
+    let install = |client: &'static Client| {
+        (client, install::command(client.source).unwrap_or_else(|why| cannot_run(why)))
+    };
+    // In parallel: some wait for a registry while others compile.
+    std::thread::scope(|scope| {
+        let chosen = CLIENTS.iter().filter(is_chosen);
+        let all: Vec<_> = chosen.map(|client| scope.spawn(move || install(client))).collect();
+        all.into_iter().map(|thread| thread.join().expect("the client is installed")).collect()
+    })
 }
 
-/// Runs the series for all clients once, and reports on one of them.
-fn loses_nothing(name: &str) {
-    static ALL: OnceLock<Result<BTreeMap<&'static str, Fared>, String>> = OnceLock::new();
-    // If a thread of its own fails, the failure is reported once, not again for each client.
-    let run = || std::thread::spawn(series::run).join().map_err(|_| String::from("see above"));
-    match ALL.get_or_init(run).as_ref().map(|all| &all[name]) {
-        Err(why) => panic!("the series of restarts has failed: {why}"),
-        Ok(Fared::Skipped(why)) => skipped(why),
-        Ok(Fared::Lost(what)) => assert!(what.is_empty(), "{name}:\n{}", what.join("\n")),
-    }
+/// It runs before the other tests, so that none of them shares the cores with the compilers.
+#[test]
+fn each_client_is_installed() {
+    assert!(!install_all().is_empty(), "KEEL_CLIENTS names no client");
 }
 
 #[test]
-fn gos_client_loses_nothing() {
-    loses_nothing("go");
-}
-
-#[test]
-fn gos_client_of_3_5_0_loses_nothing() {
-    loses_nothing("go-3.5.0");
-}
-
-#[test]
-fn jetcd_loses_nothing() {
-    loses_nothing("jetcd");
-}
-
-#[test]
-fn grpc_java_on_netty_loses_nothing() {
-    loses_nothing("netty");
-}
-
-#[test]
-fn grpc_java_on_okhttp_loses_nothing() {
-    loses_nothing("okhttp");
-}
-
-#[test]
-fn rusts_client_loses_nothing() {
-    loses_nothing("rust");
-}
-
-#[test]
-fn grpcs_c_core_with_several_addresses_loses_nothing() {
-    loses_nothing("c-core");
-}
-
-#[test]
-fn pythons_etcd3_loses_nothing() {
-    loses_nothing("etcd3");
-}
-
-#[test]
-fn pythons_aetcd_loses_nothing() {
-    loses_nothing("aetcd");
-}
-
-#[test]
-fn our_etcdctl_loses_nothing() {
-    loses_nothing("etcdctl");
-}
-
-#[test]
-fn etcds_etcdctl_loses_nothing() {
-    loses_nothing("etcds-etcdctl");
+fn no_client_loses_anything_in_rolling_restarts() {
+    let mut losses = block_on(series::restarts(install_all()));
+    assert!(!losses.is_empty(), "KEEL_CLIENTS names no client");
+    losses.retain(|_, lost| !lost.is_empty());
+    assert!(losses.is_empty(), "{losses:#?}");
 }

@@ -1,13 +1,13 @@
 //! One series of rolling restarts under load, for all clients.
 
-use crate::install::{self, Source};
+use crate::Client;
+use crate::install::Source;
 use crate::program::Program;
-use crate::{CLIENTS, Client, Fared};
-use keel_testing::calls::{call, put, put_request, retry};
+use keel_testing::calls::{ask, call, put, put_request};
 use keel_testing::cluster::{Cluster, mix_runtimes};
 use keel_testing::files::temp_dir;
+use keel_testing::ours;
 use keel_testing::wait::{POLL_INTERVAL, such_that, within};
-use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::range_request::{SortOrder, SortTarget};
 use std::cell::{Cell, RefCell};
@@ -19,8 +19,6 @@ use std::time::Duration;
 
 /// TTL of the holders' leases, in seconds.
 const TTL: u64 = 30;
-/// Long timeouts: members that are starved by other tests must not lose their leader.
-const PATIENT: [&str; 2] = ["--heartbeat-interval=500", "--election-timeout=5000"];
 /// How often each member is restarted, unless `KEEL_ROUNDS` is set.
 const ROUNDS: usize = 3;
 /// Delay between two restarts.
@@ -37,44 +35,10 @@ struct Taking {
     turns: usize,
 }
 
-pub(crate) fn run() -> BTreeMap<&'static str, Fared> {
-    let (ready, mut fared) = install();
-    fared.extend(block_on(restarts(ready)));
-    fared
-}
-
-/// The command of each client, or why there is none.
-fn install() -> (Vec<(&'static Client, Command)>, BTreeMap<&'static str, Fared>) {
-    let only = std::env::var("KEEL_CLIENTS").ok();
-    let chosen = |client: &&Client| match &only {
-        Some(only) => only.split(',').any(|name| name == client.name),
-        None => true,
-    };
-    // In parallel: some wait for a registry while others compile.
-    let commands = std::thread::scope(|scope| {
-        let begin =
-            |client: &'static Client| (client, scope.spawn(|| install::command(client.source)));
-        let all: Vec<_> = CLIENTS.iter().filter(chosen).map(begin).collect();
-        all.into_iter().map(|(client, command)| (client, command.join())).collect::<Vec<_>>()
-    });
-    let unasked =
-        CLIENTS.iter().map(|client| (client.name, skipped("KEEL_CLIENTS does not name it")));
-    let mut fared: BTreeMap<_, _> = unasked.collect();
-    let mut ready = Vec::new();
-    for (client, command) in commands {
-        match command.expect("what was fetched can be built") {
-            Ok(command) => ready.push((client, command)),
-            Err(why) => drop(fared.insert(client.name, skipped(&why))),
-        }
-    }
-    (ready, fared)
-}
-
-fn skipped(why: &str) -> Fared {
-    Fared::Skipped(why.to_owned())
-}
-
-async fn restarts(ready: Vec<(&'static Client, Command)>) -> BTreeMap<&'static str, Fared> {
+/// Returns what each client has lost.
+pub(crate) async fn restarts(
+    ready: Vec<(&'static Client, Command)>,
+) -> BTreeMap<&'static str, Vec<String>> {
     let dir = temp_dir();
     let mut cluster = start(dir.path()).await;
     let addrs = cluster.addrs();
@@ -101,11 +65,11 @@ async fn restarts(ready: Vec<(&'static Client, Command)>) -> BTreeMap<&'static s
     let written = load.end(&addrs[0]).await;
     settle(&all, |taking| taking.program.seen().events.len() < written.len()).await;
 
-    let mut fared = BTreeMap::new();
+    let mut losses = BTreeMap::new();
     for taking in &mut all {
-        fared.insert(taking.client.name, Fared::Lost(judge(taking, &written, &addrs[0]).await));
+        losses.insert(taking.client.name, judge(taking, &written, &addrs[0]).await);
     }
-    fared
+    losses
 }
 
 /// Starts three keel members, each on another runtime than the one before, or three of
@@ -113,7 +77,7 @@ async fn restarts(ready: Vec<(&'static Client, Command)>) -> BTreeMap<&'static s
 async fn start(dir: &Path) -> Cluster {
     let other = std::env::var_os("KEEL_SERVER").map(PathBuf::from);
     let binary = other.clone().unwrap_or_else(ours);
-    let mut launches = Cluster::plan(dir, &vec![binary; 3], &PATIENT);
+    let mut launches = Cluster::plan(dir, &vec![binary; 3], &[]);
     if other.is_none() {
         mix_runtimes(launches.iter_mut());
     }
@@ -169,7 +133,7 @@ async fn renewals(all: &[Taking], addr: &str) {
 
 async fn time_to_live(addr: &str, id: i64) -> pb::LeaseTimeToLiveResponse {
     let request = pb::LeaseTimeToLiveRequest { id, keys: true };
-    retry(addr, &request).await
+    ask(addr, &request).await
 }
 
 /// What a client lost.
@@ -238,7 +202,7 @@ impl Load {
             keys_only: true,
             ..Default::default()
         };
-        let range = retry(addr, &request).await;
+        let range = ask(addr, &request).await;
         let text = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
         let written: Vec<String> = range.kvs.iter().map(|kv| text(&kv.key)).collect();
         for key in self.acknowledged.borrow().iter() {

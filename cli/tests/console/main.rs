@@ -9,7 +9,7 @@ use keel_testing::autopilot::Places;
 use keel_testing::calls::put;
 use keel_testing::server::Server;
 use keel_testing::tool::{RunningTool, etcdctl};
-use keel_testing::{block_on, ours, skipped};
+use keel_testing::{block_on, cannot_run, ours};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -157,7 +157,7 @@ fn shows(id: &str, text: &str) -> String {
 #[test]
 fn the_page_shows_the_autopilot_from_before_the_founding() {
     let Some(program) = browser::installed() else {
-        return skipped("there is no Chromium that starts here");
+        cannot_run("there is no Chromium that starts here");
     };
     block_on(async {
         let mut places = Places::new(2, 2);
@@ -176,7 +176,7 @@ fn the_page_shows_the_autopilot_from_before_the_founding() {
 #[test]
 fn the_page_tells_what_is_not_there_or_not_allowed() {
     let Some(program) = browser::installed() else {
-        return skipped("there is no Chromium that starts here");
+        cannot_run("there is no Chromium that starts here");
     };
     let mut server = Server::start_with(&ours(), &["--bcrypt-cost=4"]);
     let console = Console::start(&server, &[]);
@@ -219,7 +219,7 @@ fn the_page_tells_what_is_not_there_or_not_allowed() {
 #[test]
 fn a_person_looks_edits_and_deletes_in_a_browser() {
     let Some(program) = browser::installed() else {
-        return skipped("there is no Chromium that starts here");
+        cannot_run("there is no Chromium that starts here");
     };
     let server = Server::start(&ours());
     for (key, value) in [("/app/a/one", "x\ny"), ("/app/a/two", "2"), ("/app/token", "3")] {

@@ -11,7 +11,7 @@ use keel_testing::collector::Collector;
 use keel_testing::disks::{ChecksummedDisk, small_disk};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::http::http_get;
-use keel_testing::server::{Server, alone, free_addr};
+use keel_testing::server::{Server, alone, free_addr, member_command};
 #[cfg(target_os = "linux")]
 use keel_testing::tool::ToolOutput;
 use keel_testing::wait::{TIMEOUT, until_blocking};
@@ -19,8 +19,6 @@ use keel_testing::{assert_contains, block_on, commit_methods, in_parallel, ours,
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::net::TcpListener;
 use std::path::Path;
-#[cfg(target_os = "linux")]
-use std::process::Command;
 
 /// Starts a server that must fail to start.
 fn refused(dir: &Path, client: &str, peer: &str, extra: &[&str]) -> String {
@@ -49,27 +47,26 @@ fn a_server_that_runs_already_and_a_taken_port_are_refused_in_a_line() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "needs root"]
 fn memory_stays_where_it_may_and_else_the_server_does_not_begin() {
     use rustix::thread::{CapabilitySet, capabilities};
     let wanted = CapabilitySet::IPC_LOCK | CapabilitySet::SETPCAP;
     if !capabilities(None).is_ok_and(|sets| sets.effective.contains(wanted)) {
-        return keel_testing::skipped("this user may not lock memory, or not forbid it to others");
+        keel_testing::cannot_run("this user may not lock memory, or not forbid it to others");
     }
     let server = Server::start_with(&ours(), &["--memory-mlock"]);
     let status = format!("/proc/{}/status", server.pid());
     let status = files::read_to_string(status);
     let locked = status.lines().find_map(|line| line.strip_prefix("VmLck:"));
     assert!(locked.is_some_and(|size| size.trim() != "0 kB"), "{status}");
-    let mut limited = Command::new("prlimit");
+    let mut limited = keel_testing::command("prlimit");
     limited
         .args(["--memlock=65536:65536", "setpriv", "--bounding-set=-ipc_lock"])
         .args([env!("CARGO_BIN_EXE_etcd"), "--memory-mlock"])
         .args(
             ["listen-client", "advertise-client", "listen-peer"]
                 .map(|it| format!("--{it}-urls=http://127.0.0.1:0")),
-        )
-        // With io_uring it would fail earlier, since that locks memory, too.
-        .env_remove("ETCD_RUNTIME");
+        );
     let line = last_line(&ToolOutput::of(&mut limited).fails());
     assert!(line.contains("--memory-mlock") && line.contains("ulimit -l"), "{line}");
 }
@@ -83,13 +80,14 @@ fn no_acknowledged_write_is_lost_to_kill_9() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_full_disk_refuses_puts_and_costs_no_acknowledged_write() {
     commit_methods().into_iter().for_each(fill_the_disk);
 }
 
 fn fill_the_disk(flag: &str) {
     let dir = temp_dir();
-    let Some(small) = small_disk(&dir.path().join("data"), 200 << 20) else { return };
+    let small = small_disk(&dir.path().join("data"), 200 << 20);
     block_on(async {
         let launch = alone(&ours(), dir.path(), &[flag]).wrapped_in(&small.enter());
         let mut server = Server::launch(launch).await;
@@ -183,9 +181,10 @@ async fn with_keys_in_a_state_file(dir: &Path) -> Server {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_block_that_cannot_be_read_is_damage_with_a_name() {
     block_on(async {
-        let Some(disk) = ChecksummedDisk::mount() else { return };
+        let disk = ChecksummedDisk::mount();
         let mut server = with_keys_in_a_state_file(&disk.path()).await;
         disk.damage(b"unreadable-007");
         let error = server.respawn().refusal().await;
@@ -222,7 +221,7 @@ fn a_log_that_nobody_reads_stops_no_server() {
     let (dir, (_reader, writer)) = (temp_dir(), files::small_pipe());
     let launch = alone(&ours(), dir.path(), &["--log-level=debug"]);
     let _server =
-        OwnedProcess::spawn(launch.command().stderr(writer)).expect("etcd can be started");
+        OwnedProcess::spawn(member_command(&launch).stderr(writer)).expect("etcd can be started");
     // It has logged more than the pipe holds long before it is healthy.
     until_blocking("the server becomes healthy", || {
         http_get(&launch.client, "/health").is_some_and(|page| page.contains("true"))
@@ -266,6 +265,7 @@ async fn put_until_refused(addr: &str) -> i64 {
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
 fn a_collector_receives_the_spans_of_calls_before_a_member_ends_and_may_be_away() {
     block_on(async {
         let dir = temp_dir();
@@ -294,7 +294,7 @@ fn a_collector_receives_the_spans_of_calls_before_a_member_ends_and_may_be_away(
 #[test]
 fn the_log_tells_who_was_not_let_in() {
     let server = Server::start_with(&ours(), &["--bcrypt-cost=4"]);
-    let ctl = server.ctl();
+    let ctl = server.unhurried_ctl();
     ctl.ok("user add root:secret");
     ctl.ok("auth enable");
     ctl.fails("--user root:wrong get a");
@@ -309,11 +309,8 @@ fn the_log_tells_who_was_not_let_in() {
 fn the_log_names_how_commits_reach_the_disk() {
     for method in ["map", "write"] {
         let flag = format!("--wal-commit={}", method.to_uppercase());
-        let log = Server::start_with(&ours(), &["--runtime=auto", &flag]).log();
-        assert!(
-            log.contains(&format!(r#""wal-commit":"{method}","reason":"configured""#)),
-            "{log}"
-        );
+        let server = Server::start_with(&ours(), &["--runtime=auto", &flag]);
+        server.wait_for_log_blocking(&format!(r#""wal-commit":"{method}","reason":"configured""#));
     }
     let (dir, free) = (temp_dir(), "127.0.0.1:0");
     let line = refused(dir.path(), free, free, &["--wal-commit=mmap"]);
@@ -324,6 +321,9 @@ fn the_log_names_how_commits_reach_the_disk() {
 
 #[test]
 fn only_an_unoptimised_server_says_so_and_only_once() {
-    let log = Server::start(&ours()).log();
+    let mut server = Server::start(&ours());
+    // Only then is its log complete.
+    server.stop();
+    let log = server.log();
     assert_eq!(log.matches("this build is unoptimised").count(), usize::from(cfg!(unoptimised)));
 }

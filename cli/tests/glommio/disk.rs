@@ -1,7 +1,6 @@
 //! A disk whose log is written with io_uring passes the same test suite as every disk, and its
 //! batches bypass the page cache.
 
-use crate::flags;
 use bytes::Bytes;
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_host::disk::CommitMethod;
@@ -19,9 +18,7 @@ fn open(path: &Path, backend: CommitMethod) -> MapDisk {
 
 /// Runs a test with io_uring, if this machine supports it.
 fn on_a_ring(test: impl Future<Output = ()>) {
-    if flags().is_some() {
-        glommio::LocalExecutor::default().run(test);
-    }
+    glommio::LocalExecutor::default().run(test);
 }
 
 /// The bytes that this thread has read from devices. A read with `RWF_NOWAIT` would not tell what is

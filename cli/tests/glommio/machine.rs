@@ -1,12 +1,13 @@
 //! More connections than a ring holds at once, and clients that disappear.
 
-use crate::flags;
+use crate::FLAGS;
 use keel_load::http2::{Conn, ConnectionEvent};
 use keel_testing::calls::{KeyWatch, Rpc, sized_put_request};
 use keel_testing::server::Server;
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -16,8 +17,10 @@ const MANY: usize = 1000;
 /// Each connection waits in the ring from its start, and all get a response.
 #[test]
 fn more_connections_than_a_ring_has_places_are_all_served() {
-    let Some(flags) = flags() else { return };
-    let server = Server::start_with(&ours(), flags);
+    // The usual soft limit of 1,024 descriptors would leave the other tests none.
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).expect("anybody may");
+    let server = Server::start_with(&ours(), FLAGS);
     let connect = |_| TcpStream::connect(server.endpoint()).expect("the port accepts connections");
     let mut all: Vec<TcpStream> = (0..MANY).map(connect).collect();
     for stream in &mut all {
@@ -34,8 +37,7 @@ fn more_connections_than_a_ring_has_places_are_all_served() {
 /// get all responses, and the server stops when asked to.
 #[test]
 fn clients_that_go_without_a_word_harm_nobody_else() {
-    let Some(flags) = flags() else { return };
-    let mut server = Server::start_with(&ours(), flags);
+    let mut server = Server::start_with(&ours(), FLAGS);
     let addr = String::from(server.endpoint());
     block_on(async {
         let put = pb::PutRequest::method();
@@ -60,8 +62,7 @@ fn clients_that_go_without_a_word_harm_nobody_else() {
 /// A client that neither sends anything nor leaves is disconnected after the timeout.
 #[test]
 fn a_stop_waits_for_watches_only_so_long() {
-    let Some(flags) = flags() else { return };
-    let mut server = Server::start_with(&ours(), flags);
+    let mut server = Server::start_with(&ours(), FLAGS);
     let addr = String::from(server.endpoint());
     block_on(async {
         let _watch = KeyWatch::create(&addr, "a").await;

@@ -2,8 +2,7 @@
 //! machine does not support it.
 //!
 //! The other test suites in this directory can run on it:
-//! `ETCD_RUNTIME=glommio cargo test --test cluster --test peers`, for example. The
-//! tests here are part of every run.
+//! `KEEL_RUNTIME=glommio .ci/suites cluster peers`, for example.
 
 #![cfg(target_os = "linux")]
 
@@ -13,23 +12,11 @@ mod refused;
 mod slow;
 mod together;
 
-use keel_testing::skipped;
-
-/// The flags of the server; `None` if it cannot run on this machine.
-fn flags() -> Option<&'static [&'static str]> {
-    match keel_runtime_glommio::probe() {
-        Ok(()) => Some(&["--runtime=glommio"]),
-        Err(failure) => {
-            skipped(failure);
-            None
-        }
-    }
-}
+const FLAGS: &[&str] = &["--runtime=glommio"];
 
 #[test]
 fn no_acknowledged_write_is_lost_to_kill_9() {
-    let Some(flags) = flags() else { return };
-    keel_testing::kill::no_acknowledged_write_is_lost(flags);
+    keel_testing::kill::no_acknowledged_write_is_lost(FLAGS);
 }
 
 mod transcripts {
@@ -37,6 +24,5 @@ mod transcripts {
 }
 
 fn play(transcript: &str) {
-    let Some(flags) = flags() else { return };
-    keel_testing::transcripts::play(transcript, flags, |server| (server.endpoint().to_owned(), ()));
+    keel_testing::transcripts::play(transcript, FLAGS, |server| (server.endpoint().to_owned(), ()));
 }

@@ -1,7 +1,6 @@
 //! A machine that forbids io_uring: the server says what to change, and does not fall back to
 //! anything else.
 
-use crate::flags;
 use keel_testing::files::temp_dir;
 use keel_testing::tool::ToolOutput;
 use keel_testing::{assert_contains, ours};
@@ -21,11 +20,10 @@ const CALLS: [(&str, i64); 3] =
 fn command(under: &[&str], runtime: &str, dir: &Path) -> Command {
     let binary = ours().display().to_string();
     let words: Vec<&str> = under.iter().copied().chain([binary.as_str()]).collect();
-    let mut command = Command::new(words[0]);
+    let mut command = keel_testing::command(words[0]);
     command
         .args(&words[1..])
         // It is set if all test suites run on io_uring, and is an error next to the flag.
-        .env_remove("ETCD_RUNTIME")
         .arg(format!("--runtime={runtime}"))
         .arg("--data-dir")
         .arg(dir.join("data"))
@@ -57,9 +55,6 @@ fn without(call: i64, errno: rustix::io::Errno, runtime: &'static str) -> ToolOu
 
 #[test]
 fn a_denied_ring_is_reported_in_a_line_that_names_what_to_change() {
-    if flags().is_none() {
-        return;
-    }
     for (name, call) in CALLS {
         for errno in [rustix::io::Errno::PERM, rustix::io::Errno::NOSYS] {
             let output = without(call, errno, "glommio");
@@ -75,9 +70,6 @@ fn a_denied_ring_is_reported_in_a_line_that_names_what_to_change() {
 
 #[test]
 fn auto_takes_the_other_runtime_and_says_why() {
-    if flags().is_none() {
-        return;
-    }
     let output = without(CALLS[0].1, rustix::io::Errno::PERM, "auto");
     let stderr = output.stderr;
     assert_contains(&stderr, r#""runtime":"tokio","runtime-reason":"--runtime=glommio: "#);
@@ -89,9 +81,6 @@ fn auto_takes_the_other_runtime_and_says_why() {
 
 #[test]
 fn a_low_limit_of_locked_memory_is_reported_in_a_line_that_names_what_to_change() {
-    if flags().is_none() {
-        return;
-    }
     let dir = temp_dir();
     let limited = ["sh", "-c", r#"ulimit -l 64 && exec "$0" "$@""#];
     let output = ToolOutput::of(&mut command(&limited, "glommio", dir.path()));

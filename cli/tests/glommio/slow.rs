@@ -1,9 +1,9 @@
 //! A disk that hangs: commits wait for it, and nothing else does.
 
-use crate::flags;
+use crate::FLAGS;
 use keel_testing::calls::{ask, get_request, put_request};
 use keel_testing::disks::{DiskLayer, freezable_disk};
-use keel_testing::server::{LONG_TIMEOUTS, Server, alone};
+use keel_testing::server::{Server, alone};
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::time::{Duration, Instant};
@@ -15,10 +15,9 @@ const READING_MAX: Duration = Duration::from_secs(3);
 
 #[test]
 fn a_commit_that_waits_for_the_disk_stops_nobody_else() {
-    let Some(flags) = flags() else { return };
-    let Some(disk) = freezable_disk() else { return };
+    let disk = freezable_disk();
     block_on(async {
-        let launch = alone(&ours(), &disk.path(), flags).with_flags(&[LONG_TIMEOUTS]);
+        let launch = alone(&ours(), &disk.path(), FLAGS);
         let server = Server::launch(launch).await;
         let write = async |value: &str| ask(server.endpoint(), &put_request("key", value)).await;
         write("before").await;

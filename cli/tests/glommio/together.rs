@@ -1,7 +1,6 @@
 //! Members on both runtimes in one cluster, and one directory used by both.
 
-use crate::flags;
-use keel_testing::calls::{put, range_request, retry};
+use keel_testing::calls::{ask, put, range_request};
 use keel_testing::cluster::Cluster;
 use keel_testing::files::temp_dir;
 use keel_testing::history::History;
@@ -13,9 +12,6 @@ const SMALL: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50
 
 #[test]
 fn members_on_either_runtime_lead_lag_and_die_and_nothing_is_lost() {
-    if flags().is_none() {
-        return;
-    }
     block_on(async {
         let dir = temp_dir();
 
@@ -44,9 +40,6 @@ fn members_on_either_runtime_lead_lag_and_die_and_nothing_is_lost() {
 
 #[test]
 fn a_directory_goes_from_one_runtime_to_the_other_and_back() {
-    if flags().is_none() {
-        return;
-    }
     block_on(async {
         let dir = temp_dir();
         let flags = ["--snapshot-count=20", "--runtime=tokio"];
@@ -68,7 +61,7 @@ fn a_directory_goes_from_one_runtime_to_the_other_and_back() {
         server.launch.extra = vec![String::from("--runtime=glommio")];
         server.revive().await;
         let range = range_request("key", "kez");
-        let found = retry(server.endpoint(), &range).await;
+        let found = ask(server.endpoint(), &range).await;
         let revisions: Vec<i64> = found.kvs.iter().map(|kv| kv.mod_revision).collect();
         assert_eq!(revisions, (2..2 + written).collect::<Vec<i64>>());
     });

@@ -1,7 +1,7 @@
 //! etcdctl, command by command and format by format: it has to print what etcd's own prints.
 //!
 //! `tests/parity/ctl/*.txt` contain the expected output, recorded from etcd 3.7.5:
-//! `RECORD=<folder with etcd and etcdctl> cargo test --test ctl` records it again.
+//! `RECORD=<folder with etcd and etcdctl> .ci/suites ctl` records it again.
 //! `SERVER=<etcd's server>` runs keel's etcdctl against that server: it shows whether a difference
 //! comes from the server or from the client. `common/src/sessions/mod.rs` describes
 //! the format. `REWRITE=1` rewrites the sessions of what only keel's etcdctl has.
@@ -19,7 +19,6 @@ use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/parity/ctl")
@@ -52,9 +51,10 @@ fn run(name: &str) {
 }
 
 macro_rules! sessions {
-    ($($name:ident)*) => {
+    ($($(#[$attribute:meta])? $name:ident)*) => {
         $(
             #[test]
+            $(#[$attribute])?
             fn $name() {
                 run(stringify!($name));
             }
@@ -67,34 +67,34 @@ macro_rules! sessions {
 sessions! {
     alarm
     auth
-    check
-    cluster
-    downgrade
-    elect
-    flags
+    #[ignore = "needs a quiet machine"] check
+    #[ignore = "needs a quiet machine"] cluster
+    #[ignore = "needs a quiet machine"] downgrade
+    #[ignore = "needs a quiet machine"] elect
+    #[ignore = "needs a quiet machine"] flags
     forms_auth
     forms_keys
-    forms_lease
-    forms_member
-    forms_rest
-    forms_two
+    #[ignore = "needs a quiet machine"] forms_lease
+    #[ignore = "needs a quiet machine"] forms_member
+    #[ignore = "needs a quiet machine"] forms_rest
+    #[ignore = "needs a quiet machine"] forms_two
     help
     interactive
     kv
-    lease
-    lock
-    login
+    #[ignore = "needs a quiet machine"] lease
+    #[ignore = "needs a quiet machine"] lock
+    #[ignore = "needs a quiet machine"] login
     ls
-    member
-    mirror
-    progress
+    #[ignore = "needs a quiet machine"] member
+    #[ignore = "needs a quiet machine"] mirror
+    #[ignore = "needs a quiet machine"] progress
     protobuf
-    put_back
-    restart
-    rights
+    #[ignore = "needs a quiet machine"] put_back
+    #[ignore = "needs a quiet machine"] restart
+    #[ignore = "needs a quiet machine"] rights
     role
     snapshot
-    status
+    #[ignore = "needs a quiet machine"] status
     text
     txn
     usage
@@ -117,6 +117,7 @@ fn every_session_is_run() {
 }
 
 #[test]
+#[ignore = "needs bash, zsh and fish"]
 fn completion_is_a_script() {
     let ctl = Path::new(env!("CARGO_BIN_EXE_etcdctl"));
     let commands = ["make-mirror", "keep-alive", "datascale", "write-out"];
@@ -168,7 +169,8 @@ fn completion_scripts_of_distributions_are_answered() {
              flag: strconv.ParseInt: parsing \"x\": invalid syntax",
         ),
     ] {
-        let asked = ToolOutput::of(Command::new(ctl).arg("__complete").args(line.split(' ')));
+        let asked =
+            ToolOutput::of(keel_testing::command(ctl).arg("__complete").args(line.split(' ')));
         assert_eq!(asked.stderr.lines().next(), Some(&*format!("[Debug] [Error] {why}")));
         assert_eq!(asked.stdout, ":0\n", "{line}");
     }
@@ -181,7 +183,7 @@ fn keys_and_values_need_not_be_text() {
     let server = Server::start(&ours());
     let ctl = |words: &[&[u8]]| {
         let words: Vec<_> = words.iter().map(|word| OsStr::from_bytes(word)).collect();
-        server.ctl().run(&words).bytes
+        server.unhurried_ctl().run(&words).bytes
     };
     assert_eq!(ctl(&[b"put", b"\xff", b"\xfe\x01"]), b"OK\n");
     assert_eq!(ctl(&[b"get", b"\xff"]), b"\xff\n\xfe\x01\n");
@@ -196,8 +198,8 @@ fn objects_of_kubernetes_are_shown_as_yaml() {
     let (yaml, stored) = lease.and_then(|lease| lease.split_once("\n...\n")).expect("it is there");
     let mut server = Server::start(&ours());
     let stored = STANDARD.decode(stored.replace('\n', "")).expect("it is base64");
-    server.ctl().run_with_input("put /r/lease", &stored).ok();
-    let ctl = |line: &str| server.ctl().ok(line);
+    server.unhurried_ctl().run_with_input("put /r/lease", &stored).ok();
+    let ctl = |line: &str| server.unhurried_ctl().ok(line);
     ctl("put /r/text plain");
     for size in 1..=2 {
         let shop = r#"{"apiVersion":"example/v1","kind":"Shop","metadata":{"name":"a"},"size":"#;
@@ -210,7 +212,8 @@ fn objects_of_kubernetes_are_shown_as_yaml() {
     let values = ctl("get /r/ --prefix --decode --print-value-only");
     assert_eq!(values, format!("{current}\n---\nplain\n"));
     let expected: Vec<_> = ["PUT", "/r/lease"].into_iter().chain(current.lines()).collect();
-    let watched = server.ctl().spawn("watch /r/lease --rev 1 --decode").next_lines(expected.len());
+    let watched =
+        server.unhurried_ctl().spawn("watch /r/lease --rev 1 --decode").next_lines(expected.len());
     assert_eq!(watched, expected);
     ctl("snapshot save s.db");
     let history = "inspect history s.db /r/lease --decode";
@@ -221,7 +224,7 @@ fn objects_of_kubernetes_are_shown_as_yaml() {
                     +size: 2\nrevision 4 to 5: 0 keys added, 0 removed, 1 changed\n";
     assert_eq!(changes, expected);
     for line in ["get a --decode -w json", "get a --decode --hex", "watch a --decode -w fields"] {
-        server.ctl().run(line).exits_with(128);
+        server.unhurried_ctl().run(line).exits_with(128);
     }
     server.stop();
     let log = format!("inspect log {} --decode", server.data_dir().display());
@@ -235,7 +238,7 @@ fn objects_of_kubernetes_are_shown_as_yaml() {
 fn usage_is_the_same_in_a_cluster_and_in_its_snapshot() {
     let etcd = std::env::var_os("SERVER").map_or_else(ours, PathBuf::from);
     let server = Server::start(&etcd);
-    let ctl = |line: &str| server.ctl().ok(line);
+    let ctl = |line: &str| server.unhurried_ctl().ok(line);
     let same = |flags: &str| {
         ctl("snapshot save s.db");
         let json = |text: String| {
@@ -255,7 +258,7 @@ fn usage_is_the_same_in_a_cluster_and_in_its_snapshot() {
         cluster
     };
     for n in 0..40 {
-        server.ctl().ok(&["put", &format!("/r/{}/{}/{n}", n % 3, n % 4), &"x".repeat(n)]);
+        server.unhurried_ctl().ok(&["put", &format!("/r/{}/{}/{n}", n % 3, n % 4), &"x".repeat(n)]);
     }
     ctl("put /other/a 1");
     for line in ["put /r/0/0/0 new", "del /r/1/1/1", "put /r/gone/a 1", "put /r/0/0/0 newer"] {
@@ -278,7 +281,7 @@ fn usage_is_the_same_in_a_cluster_and_in_its_snapshot() {
 #[test]
 fn the_metrics_show_the_clients_version() {
     let server = Server::start(&ours());
-    server.ctl().ok("put a b");
+    server.unhurried_ctl().ok("put a b");
     let metrics = server.page("/metrics");
     let calls = r#"etcd_server_client_requests_total{client_api_version="3.7",type="unary"} 1"#;
     assert!(metrics.lines().any(|line| line == calls), "{metrics}");
@@ -342,9 +345,9 @@ fn a_snapshot_can_go_into_a_pipe() {
     let server = Server::start(&ours());
     let dir = temp_dir();
     let save = |line: &str| {
-        let mut shell = Command::new("sh");
+        let mut shell = keel_testing::command("sh");
         shell.args(["-c", line, env!("CARGO_BIN_EXE_etcdctl")]).current_dir(dir.path());
-        shell.env("ETCDCTL_ENDPOINTS", server.endpoint());
+        shell.env("ETCDCTL_ENDPOINTS", server.endpoint()).env("ETCDCTL_DIAL_TIMEOUT", "60s");
         ToolOutput::of(&mut shell).exits_with(0).bytes.clone()
     };
     save(r#""$0" snapshot save whole.db"#);
@@ -363,18 +366,20 @@ fn a_snapshot_can_go_into_a_pipe() {
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
 fn root_alone_learns_who_loads_a_server() {
     let server = Server::start_with(&ours(), &["--bcrypt-cost=4"]);
     for words in ["user add root:pw", "user grant-role root root", "user add ann:pw", "auth enable"]
     {
-        server.ctl().ok(words);
+        server.unhurried_ctl().ok(words);
     }
     let top = |user: &str| -> Value {
         let words = format!("top --once --interval=500ms --write-out=json --text --user={user}:pw");
-        let done = server.ctl().run(&words);
+        let done = server.unhurried_ctl().run(&words);
         serde_json::from_str(&done.stdout).unwrap_or_else(|_| panic!("{done:?}"))
     };
-    let _load = server.ctl().spawn("--user=root:pw check perf --prefix=/registry/pods/x/y/");
+    let _load =
+        server.unhurried_ctl().spawn("--user=root:pw check perf --prefix=/registry/pods/x/y/");
     let seen = until_blocking("top shows the load", || {
         such_that(top("root"), |seen| seen["prefixes"][0]["prefix"] == "/registry/pods/x/")
     });

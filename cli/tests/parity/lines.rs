@@ -8,7 +8,7 @@
 //! why:  nothing was done                the reason
 //! ```
 //!
-//! `RECORD=<folder with etcd, etcdctl and etcdutl> cargo test --test lines` writes the
+//! `RECORD=<folder with etcd, etcdctl and etcdutl> .ci/suites lines` writes the
 //! lines `etcd:` again, from etcd 3.7.5.
 
 use keel_testing::files::{self, temp_dir};
@@ -16,7 +16,7 @@ use keel_testing::ours;
 use keel_testing::server::Server;
 use keel_testing::tool::ToolOutput;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 /// A command line with its results.
 #[derive(Default)]
@@ -85,7 +85,7 @@ impl Shell {
 
     fn output(&self, dir: &Path, line: &str) -> ToolOutput {
         let path = std::env::var("PATH").unwrap_or_default();
-        let mut shell = Command::new("sh");
+        let mut shell = keel_testing::command("sh");
         shell.args(["-c", line]).current_dir(dir).stdin(Stdio::null());
         shell.env("PATH", format!("{}:{path}", self.tools.display()));
         shell.env("E", self.server.endpoint());

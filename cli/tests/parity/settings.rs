@@ -2,9 +2,9 @@
 //! real etcd said to each line; no server is started here.
 
 use keel_cli::server::{Invocation, Settings, check};
+use keel_testing::cannot_run;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::openssl::openssl;
-use keel_testing::skipped;
 use keel_tools::exit::ExitError;
 use std::path::Path;
 
@@ -18,7 +18,7 @@ const MISSING: &str = "## Where ours refuses what starts an etcd";
 fn what_starts_an_etcd_starts_ours() {
     let dir = temp_dir();
     if let Err(why) = make_files(dir.path()) {
-        return skipped(why);
+        cannot_run(why);
     }
     // Default data directories are relative. This test is alone in its process.
     std::env::set_current_dir(dir.path()).expect("the directory is there");

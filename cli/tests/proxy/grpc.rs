@@ -49,9 +49,9 @@ fn a_change_that_bypasses_the_proxy_shows_soon_and_a_hung_cluster_does_not() {
     // The proxy waits longer for a cluster that was slow before.
     let patient = etcdctl(&proxy.endpoint).args("--dial-timeout=60s --command-timeout=60s");
     let read = || patient.ok("get a --consistency=s --print-value-only");
-    server.ctl().retry("put a 1");
+    server.ctl().ok("put a 1");
     assert_eq!(read(), "1\n");
-    server.ctl().retry("del a");
+    server.ctl().ok("del a");
     until_blocking("the proxy has noticed", || read().is_empty());
 
     server.signal(Signal::STOP);
@@ -111,8 +111,7 @@ fn proxies_with_a_prefix_are_the_members() {
     both.sort();
     one.wait_for_log("registered session with lease");
     two.wait_for_log("registered session with lease");
-    // On a busy machine a lease may expire, and its proxy then registers again.
-    until_blocking("both are listed", || such_that(listed(), |urls| *urls == both));
+    assert_eq!(listed(), both);
     drop(two);
     until_blocking("only the running proxy is listed", || {
         such_that(listed(), |urls| *urls == [one.endpoint.as_str()])

@@ -1,6 +1,6 @@
 //! `etcd grpc-proxy start --experimental-leasing-prefix`: proxies that own keys.
 
-use keel_testing::calls::{get_request, put, put_request, retry, txn_request};
+use keel_testing::calls::{ask, get_request, put, put_request, txn_request};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::Server;
 use keel_testing::tool::etcdctl;
@@ -74,7 +74,7 @@ fn a_large_transaction_takes_all_its_keys() {
     let read = || ["k000", "k126"].map(|key| etcdctl(&owner.endpoint).ok(&format!("get {key}")));
     assert_eq!(read(), ["", ""]);
     let txn = txn_request((0..127).map(|nth| put_request(&format!("k{nth:03}"), "new")).collect());
-    let done = block_on(retry(&writer.endpoint, &txn));
+    let done = block_on(ask(&writer.endpoint, &txn));
     assert!(done.succeeded && done.responses.len() == 127);
     assert_eq!(read(), ["k000\nnew\n", "k126\nnew\n"]);
 }
@@ -84,7 +84,7 @@ fn no_read_is_older_than_a_write_that_was_answered_before_it() {
     let server = Server::start(&ours());
     let proxies = [(); 3].map(|()| start(&server, ""));
     let get = async |proxy: &Proxy, key: &str| {
-        let read = retry(&proxy.endpoint, &get_request(key)).await;
+        let read = ask(&proxy.endpoint, &get_request(key)).await;
         read.kvs.first().map_or(0, |kv| kv.mod_revision)
     };
     block_on(async {

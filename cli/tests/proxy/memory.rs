@@ -4,7 +4,7 @@ use crate::client::{BUDGET_FLAG, MB, Watches, connect, metric, prefix, put};
 use keel_load::http2::{Conn, ConnectionEvent};
 use keel_testing::calls::{Rpc, ask, put_request, range_request, watch_request};
 use keel_testing::proxy::Proxy;
-use keel_testing::server::{LONG_TIMEOUTS, Server, Signal};
+use keel_testing::server::{Server, Signal};
 use keel_testing::tool::etcdctl;
 use keel_testing::wait::{POLL_INTERVAL, such_that, until};
 use keel_testing::{assert_contains, block_on, ours};
@@ -19,7 +19,7 @@ const BUDGET: u64 = 32 << 20;
 
 /// A member with a small budget, and 40 keys of a megabyte below `in/`.
 async fn filled() -> Server {
-    let server = Server::start_with(&ours(), &[BUDGET_FLAG, LONG_TIMEOUTS]);
+    let server = Server::start_with(&ours(), &[BUDGET_FLAG]);
     for nth in 0..40 {
         put(server.endpoint(), &format!("in/{nth}"), MB).await;
     }
@@ -187,7 +187,7 @@ fn a_large_event_for_many_watches_that_nobody_reads_stays_within_the_budget() {
 #[test]
 fn a_burst_of_tiny_lists_is_served_and_ends_no_watch() {
     block_on(async {
-        let server = Server::start_with(&ours(), &[LONG_TIMEOUTS]);
+        let server = Server::start(&ours());
         put(server.endpoint(), "key", 1).await;
         let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
         let mut watches = Watches::of(&proxy.endpoint, prefix("key")).await;
@@ -219,7 +219,7 @@ fn a_burst_of_tiny_lists_is_served_and_ends_no_watch() {
 #[test]
 fn compressed_requests_wait_for_the_memory_that_they_inflate_to() {
     block_on(async {
-        let server = Server::start_with(&ours(), &[LONG_TIMEOUTS]);
+        let server = Server::start(&ours());
         let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
         let kv = KvClient::new(connect(&proxy.endpoint).await)
             .send_compressed(CompressionEncoding::Gzip);
@@ -280,7 +280,7 @@ fn idle_watch_streams_count_only_what_they_hold() {
 #[test]
 fn a_write_leaves_nothing_of_its_request_behind() {
     block_on(async {
-        let server = Server::start_with(&ours(), &[LONG_TIMEOUTS]);
+        let server = Server::start(&ours());
         let proxy = Proxy::start("grpc-proxy", server.endpoint(), &[BUDGET_FLAG]);
         put(&proxy.endpoint, "key", MB).await;
         let before = proxy.peak_memory();

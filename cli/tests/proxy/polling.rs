@@ -52,8 +52,7 @@ fn a_client_that_shares_a_polled_watch_gets_at_most_one_notification_a_second() 
         while bystander.next().await.expect("the watch stream stays open").events.is_empty() {
             count += 1;
         }
-        // A proxy that is paused for a second forgets the polling, so only a faster run has a bound.
-        assert!(count <= 1 || start.elapsed() >= Duration::from_secs(1), "it got {count}");
+        assert!(count <= 1 + start.elapsed().as_secs(), "it got {count} in {:?}", start.elapsed());
     });
 }
 

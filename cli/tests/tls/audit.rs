@@ -1,14 +1,14 @@
 //! The audit log: which call gives which line, where it came from, and what is never written.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use keel_testing::calls::{call_within, put_request, retry, txn_request};
+use keel_testing::calls::{ask, call_within, put_request, txn_request};
 use keel_testing::certificates::Authority;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::{Server, free_addr};
 use keel_testing::tool::{Tool, etcdctl};
 use keel_testing::wait::{TIMEOUT, such_that, until_blocking};
-use keel_testing::{assert_contains, block_on, ours, runtimes, skipped, strs};
+use keel_testing::{assert_contains, block_on, cannot_run, ours, runtimes, strs};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -180,7 +180,7 @@ fn a_put_has_the_same_line_over_grpc_and_as_json() {
     let endpoint = audited.server.endpoint().to_owned();
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 600 };
 
-    block_on(retry(&endpoint, &grant));
+    block_on(ask(&endpoint, &grant));
     audited.new_lines();
     let large = "v".repeat(200);
     let cases = [
@@ -253,7 +253,7 @@ fn what_a_call_does_without_its_client_has_a_line_too() {
 async fn put_long_keys(addr: &str) {
     let put = |nth| put_request(&format!("{nth}{}", "x".repeat(1000)), "");
     let txn = txn_request((10..26).map(put).collect());
-    let done = retry(addr, &txn).await;
+    let done = ask(addr, &txn).await;
     assert!(done.succeeded);
 }
 
@@ -293,7 +293,7 @@ fn the_file_is_private_and_stays_at_its_path() {
 #[test]
 fn the_manuals_query_finds_each_change_of_a_key() {
     if Command::new("jq").arg("--version").output().is_err() {
-        return skipped("jq is not installed");
+        cannot_run("jq is not installed");
     }
     let mut audited = Audited::start(&["--audit-log-level=writes"]);
     let key = "/registry/pods/default/web-1";

@@ -6,7 +6,6 @@ use keel_testing::files::temp_dir;
 use keel_testing::http::{http_exchange, http_get, https_exchange};
 use keel_testing::server::free_addr;
 use keel_testing::tool::{Tool, etcdctl};
-use keel_testing::wait::{such_that, until_blocking};
 use keel_testing::{assert_contains, in_parallel, runtimes, strs};
 use std::net::TcpStream;
 
@@ -37,11 +36,8 @@ fn a_client_trusts_whom_its_authority_signed() {
 
 fn try_other_schemes(secured: &Secured, authority: &Authority) {
     // A client without the scheme gets a hint.
-    let hint = format!("use https://{}", secured.secure);
-    until_blocking("a client gets the hint", || {
-        let why = etcdctl(&secured.secure).fails("--command-timeout=1s get a");
-        such_that(why, |why| why.contains(&hint))
-    });
+    let why = etcdctl(&secured.secure).fails("--command-timeout=1s get a");
+    assert_contains(&why, &format!("use https://{}", secured.secure));
     // Another spelling is accepted, and with a misspelt scheme nothing is sent.
     let ctl = etcdctl(&format!("HTTPS://{}", secured.secure));
     assert_eq!(ctl.ok(&["--cacert", &authority.file(), "get", "a"]), "a\nb\n");

@@ -6,7 +6,7 @@ use keel_testing::files::{self, temp_dir};
 use keel_testing::openssl::openssl;
 use keel_testing::server::free_addr;
 use keel_testing::tool::Tool;
-use keel_testing::{assert_contains, runtimes, skipped, strs};
+use keel_testing::{assert_contains, cannot_run, runtimes, strs};
 use std::path::Path;
 use tempfile::TempDir;
 
@@ -116,11 +116,11 @@ fn certificates(dir: &Path) -> Result<(), String> {
     openssl(dir, &format!("{new} {stranger}"))
 }
 
-/// A directory with all [`certificates`]. Without openssl there is none, and the test is skipped.
-fn company() -> Option<TempDir> {
+/// A directory with all [`certificates`].
+fn company() -> TempDir {
     let dir = temp_dir();
-    certificates(dir.path()).map_err(skipped).ok()?;
-    Some(dir)
+    certificates(dir.path()).unwrap_or_else(|why| cannot_run(why));
+    dir
 }
 
 /// A flag that names a file in `dir`.
@@ -162,7 +162,7 @@ fn make_own(dir: &Path, name: &str, encode: fn(String) -> Vec<u8>) {
 /// Members and tools show such certificates, too.
 #[test]
 fn a_companys_certificate_can_be_ones_own() {
-    let Some(dir) = company() else { return };
+    let dir = company();
     let path = dir.path();
     for name in ["authority", "policies", "v1"] {
         let secured = start_as(path, name, &[]);
@@ -174,7 +174,7 @@ fn a_companys_certificate_can_be_ones_own() {
 /// A server and a tool sign with every key that Go signs with, in every form.
 #[test]
 fn every_key_of_a_go_server_can_be_ones_own() {
-    let Some(dir) = company() else { return };
+    let dir = company();
     let path = dir.path();
     own_keys(path, &KEYS);
 
@@ -232,7 +232,7 @@ fn try_other_encodings(secured: &Secured, path: &Path) {
 /// TLS 1.3 has no signatures on P-224: as with Go, a server then ends the handshake, and a client says why.
 #[test]
 fn a_key_on_p_224_signs_in_tls_1_2() {
-    let Some(dir) = company() else { return };
+    let dir = company();
     let path = dir.path();
     own_keys(path, &KEYS_224);
 
@@ -262,7 +262,7 @@ fn a_key_on_p_224_signs_in_tls_1_2() {
 
 #[test]
 fn a_key_of_no_use_is_named_with_the_reason() {
-    let Some(dir) = company() else { return };
+    let dir = company();
     let path = dir.path();
     for (key, how, why) in [
         ("locked.key", "pkcs8 -topk8 -passout pass:a -in usual.key", "the key is encrypted, "),
@@ -298,7 +298,7 @@ fn ask(dir: &Path, port: &str, name: &str, how: &str) -> String {
 
 #[test]
 fn certificates_of_companies_are_taken() {
-    let Some(dir) = company() else { return };
+    let dir = company();
     let path = dir.path();
     for runtime in runtimes() {
         let secured = start_as(path, "server", &[runtime]);

@@ -52,12 +52,8 @@ impl Secured {
 
     /// Puts a key with these flags of etcdctl; the error is its output.
     fn put(&self, flags: &[&str]) -> Result<(), String> {
-        let put = |timeouts: &str| self.ctl().args(timeouts).args("put a b").run(flags);
-        // etcdctl reports a refusal only at its timeout, so that is short. A timeout without a reason is no verdict.
-        let mut done = put("--dial-timeout=30s --command-timeout=3s");
-        if done.stderr == "Error: context deadline exceeded\n" {
-            done = put("--dial-timeout=30s --command-timeout=30s");
-        }
+        // etcdctl reports a refusal only at its timeout, so that is short.
+        let done = self.ctl().args("--command-timeout=3s put a b").run(flags);
         if done.status.success() {
             assert_eq!(done.stdout, "OK\n");
             return Ok(());

@@ -4,14 +4,14 @@ use crate::Secured;
 use keel_testing::files::temp_dir;
 use keel_testing::openssl::openssl;
 use keel_testing::tool::Tool;
-use keel_testing::{block_on, skipped};
+use keel_testing::{block_on, cannot_run};
 
 /// etcd takes all of them; rustls refuses the last three.
 #[test]
 fn the_log_says_what_to_do_about_a_server_name_that_is_no_host_name() {
     let dir = temp_dir();
     if let Err(why) = openssl(dir.path(), "version") {
-        return skipped(why);
+        cannot_run(why);
     }
     let secured = Secured::start(&["--auto-tls"]);
     let is_taken = ["etcd_1", "127.0.0.1", "etcd:2379", "[::1]", "etcd.1"].map(|name| {

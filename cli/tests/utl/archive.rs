@@ -4,11 +4,11 @@ use crate::faulty_proxy::FaultyProxy;
 use crate::restore::{hash, hashkv, restored_by};
 use crate::with_dir;
 use keel_core::archive::{CheckpointFolder, RunName};
-use keel_testing::calls::{get, put, retry};
+use keel_testing::calls::{DURING_ELECTION, ask, get, put, put_despite};
 use keel_testing::cluster::Cluster;
 use keel_testing::minio::{BUCKET, Minio};
 use keel_testing::server::Server;
-use keel_testing::tool::{Tool, etcdutl};
+use keel_testing::tool::{Tool, UNTIL_ARCHIVED, etcdutl};
 use keel_testing::wait::{such_that, until};
 use keel_testing::{assert_contains, files, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -45,7 +45,9 @@ pub(crate) async fn cluster_with_store(
 #[track_caller]
 pub(crate) fn wait_for_revision(dir: &Path, revision: i64, flags: &[&str]) {
     let (revision, url) = (format!("--revision={revision}"), archive_url(dir));
-    etcdutl(dir).args(&["archive", "restore", &url, "--data-dir=probe", &revision]).retry(flags);
+    etcdutl(dir)
+        .args(&["archive", "restore", &url, "--data-dir=probe", &revision])
+        .retry(flags, UNTIL_ARCHIVED);
     files::remove_dir_all(dir.join("probe"));
 }
 
@@ -88,7 +90,7 @@ async fn write_under_changing_leaders(cluster: &mut Cluster) -> i64 {
         let writes = cluster.leader().await;
         let others = cluster.members[(writes + 1) % 3].endpoint().to_owned();
         for key in 0..20 {
-            last = put(&others, &format!("{round}/{key}"), "value").await;
+            last = put_despite(DURING_ELECTION, &others, &format!("{round}/{key}"), "value").await;
         }
         // The next leader goes on with the archive where this one ends, at any point.
         if round < 2 {
@@ -213,7 +215,7 @@ fn each_moment_can_be_read_and_damage_is_named() {
         let second = put(&addr, "key", "second").await;
         wait_for_revision(dir, second, &[]);
         let delete = pb::DeleteRangeRequest { key: "key".into(), ..Default::default() };
-        retry(&addr, &delete).await;
+        ask(&addr, &delete).await;
         let last = put(&addr, "last", "one").await;
         // What was written last is archived before the member has stopped.
         cluster.members[0].stop();
@@ -322,7 +324,7 @@ fn prune_keeps_what_is_needed(dir: &Path, advice: &str) {
 
 #[test]
 fn an_archive_in_an_object_store_lacks_nothing_after_its_faults() {
-    let Some(minio) = Minio::start() else { return };
+    let minio = Minio::start();
     let [(_, endpoint), (_, authority), user, password] = minio.variables();
     let proxy = FaultyProxy::start(endpoint.trim_start_matches("https://"), &authority);
     // The servers know the store as the proxy.
@@ -339,7 +341,10 @@ fn an_archive_in_an_object_store_lacks_nothing_after_its_faults() {
         let last = write_during_faults(&mut cluster, &proxy).await;
         // Tools ask the store itself.
         let tool = etcdutl(dir).env_clear().envs(&minio.variables());
-        tool.retry(&format!("archive restore {url} --data-dir=new --revision={last}"));
+        tool.retry(
+            &format!("archive restore {url} --data-dir=new --revision={last}"),
+            UNTIL_ARCHIVED,
+        );
         assert_eq!(cluster.wait_until_equal().await, last);
         let (hash, ..) = hash(cluster.addr(0)).await;
         assert!(etcdutl(dir).ok("hashkv new").starts_with(&format!("{hash}, {last}, ")));
@@ -361,7 +366,7 @@ async fn write_during_faults(cluster: &mut Cluster, proxy: &FaultyProxy) -> i64 
         let begun = Instant::now();
         // Longer than the interval, so that each round archives something, or fails to.
         for key in 0.. {
-            last = put(&other, &format!("{round}/{key}"), "value").await;
+            last = put_despite(DURING_ELECTION, &other, &format!("{round}/{key}"), "value").await;
             if begun.elapsed() > Duration::from_millis(1500) {
                 break;
             }
@@ -378,7 +383,7 @@ async fn write_during_faults(cluster: &mut Cluster, proxy: &FaultyProxy) -> i64 
 #[test]
 fn what_is_left_when_all_members_die_under_load_was_committed() {
     with_dir(async |dir| all_members_die_under_load(dir, &archive_url(dir), &[]).await);
-    let Some(minio) = Minio::start() else { return };
+    let minio = Minio::start();
     let url = format!("s3://{BUCKET}/archive");
     with_dir(async |dir| all_members_die_under_load(dir, &url, &minio.variables()).await);
 }
@@ -421,6 +426,7 @@ async fn all_members_die_under_load(dir: &Path, url: &str, variables: &[(&str, S
     for member in &mut cluster.members {
         member.respawn();
     }
+    cluster.ready().await;
     put(&addrs[0], "after", "value").await;
-    assert_eq!(retry(&addrs[0], &pb::HashKvRequest { revision }).await.hash, hash);
+    assert_eq!(ask(&addrs[0], &pb::HashKvRequest { revision }).await.hash, hash);
 }

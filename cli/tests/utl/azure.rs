@@ -5,11 +5,11 @@ use crate::with_dir;
 use keel_testing::assert_contains;
 use keel_testing::azurite::Azurite;
 use keel_testing::calls::put;
-use keel_testing::tool::{etcdctl, etcdutl};
+use keel_testing::tool::{UNTIL_ARCHIVED, etcdctl, etcdutl};
 
 #[test]
 fn snapshots_and_archives_go_through_azure() {
-    let Some(store) = Azurite::start() else { return };
+    let store = Azurite::start();
     with_dir(async |dir| {
         let url = "az://backups/archive";
         let mut cluster = cluster_with_store(dir, 1, url, &store.variables()).await;
@@ -20,7 +20,7 @@ fn snapshots_and_archives_go_through_azure() {
         }
         let [ctl, utl] =
             [etcdctl(&addr), etcdutl(dir)].map(|tool| tool.env_clear().envs(&store.variables()));
-        utl.retry(&format!("archive restore {url} --data-dir first"));
+        utl.retry(&format!("archive restore {url} --data-dir first"), UNTIL_ARCHIVED);
         put(&addr, "last", "one").await;
         ctl.ok("snapshot save az://backups/a.db");
         // What was written last is archived before the member has stopped.

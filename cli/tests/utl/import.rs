@@ -5,7 +5,7 @@ use crate::restore::{hash, hashkv};
 use crate::{fixtures, with_dir};
 use bytes::Bytes;
 use keel_storage::{EtcdDir, LockWait, import_etcd_files};
-use keel_testing::calls::{get, put_request, retry};
+use keel_testing::calls::{ask, get, put_request};
 use keel_testing::server::{Server, alone};
 use keel_testing::tool::etcdutl;
 use keel_testing::{assert_contains, files, ours};
@@ -59,7 +59,7 @@ fn without_the_way_back_it_goes_on_where_etcd_stopped_and_keeps_the_originals() 
         assert_eq!(hash(server.endpoint()).await, behind);
         assert_eq!(get(server.endpoint(), "key1").await.as_deref(), Some("value1"));
         assert_eq!(get(server.endpoint(), "behind19").await.as_deref(), Some("log"));
-        let put = retry(server.endpoint(), &put_request("new", "one")).await;
+        let put = ask(server.endpoint(), &put_request("new", "one")).await;
         let header = put.header.expect("a response has a header");
         assert_eq!((header.revision, header.cluster_id), (67, 7));
         server.restart().await;
@@ -224,7 +224,7 @@ fn the_way_home_ends_where_it_began() {
     with_dir(async |dir| {
         fixtures::data_dir_with(&dir.join("data"), &plain(), &puts(20), 20);
         let mut server = started(dir).await;
-        retry(server.endpoint(), &put_request("new", "one")).await;
+        ask(server.endpoint(), &put_request("new", "one")).await;
         let expected = hash(server.endpoint()).await;
         server.kill();
         let migrate = ["migrate", "--data-dir=data", "--target-version=3.7", "--output-dir=home"];

@@ -100,7 +100,7 @@ fn a_terminal_is_neither_saved_to_nor_read_from() {
 
 #[test]
 fn a_snapshot_goes_through_s3() {
-    let Some(store) = Minio::start() else { return };
+    let store = Minio::start();
     // More than two parts of an upload.
     let server = server(17);
     let [ctl, utl] =

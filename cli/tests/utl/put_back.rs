@@ -1,10 +1,10 @@
 //! `etcdctl put-back`: deleted keys come back from an archive, and what others write meanwhile stays.
 
 use keel_load::child::OwnedProcess;
-use keel_testing::calls::{put_request, retry, txn_request};
+use keel_testing::calls::{ask, put_request, txn_request};
 use keel_testing::files::temp_dir;
 use keel_testing::server::{Server, Signal};
-use keel_testing::tool::Tool;
+use keel_testing::tool::{Tool, UNTIL_ARCHIVED};
 use keel_testing::{assert_contains, block_on, ours};
 use serde_json::Value;
 use std::io::{self, BufRead, BufReader};
@@ -21,8 +21,8 @@ fn a_deleted_prefix_comes_back_from_the_archive() {
     }
     let put_back = ["put-back", &url, "/app/", "--prefix"];
     let dry_run = [&put_back[..], &["--dry-run", "--revision=4", "-w", "json"]].concat();
-    let found: Value =
-        serde_json::from_str(&server.ctl().retry(&dry_run)).expect("the output is JSON");
+    let found: Value = serde_json::from_str(&server.ctl().retry(&dry_run, UNTIL_ARCHIVED))
+        .expect("the output is JSON");
     assert_eq!(found["equal"], 3, "{found}");
     server.ctl().ok("del /app/ --prefix");
     for key in ["b", "d"] {
@@ -98,7 +98,7 @@ fn what_others_write_meanwhile_stays_and_an_interrupted_command_goes_on() {
     let server = Server::start(&ours());
     for first in (0..KEYS).step_by(100) {
         let puts = (first..first + 100).map(|nth| put_request(&name(nth), "old"));
-        block_on(retry(server.endpoint(), &txn_request(puts.collect())));
+        block_on(ask(server.endpoint(), &txn_request(puts.collect())));
     }
     server.ctl().ok("snapshot save s.db");
     a_write_meanwhile_stays(&server.ctl());

@@ -2,12 +2,12 @@
 
 use crate::{fixtures, with_dir};
 use keel_load::cluster::set_initial_cluster;
-use keel_testing::calls::{call, get, put, range_request, retry};
+use keel_testing::calls::{ask, call, get, put, range_request};
 use keel_testing::cluster::Cluster;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::server::Server;
 use keel_testing::tool::etcdutl;
-use keel_testing::{assert_contains, ours, skipped};
+use keel_testing::{assert_contains, cannot_run, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -47,7 +47,7 @@ pub(crate) async fn restored_by(
 
 pub(crate) async fn hash(addr: &str) -> (u32, i64, i64) {
     let request = pb::HashKvRequest::default();
-    let hash = retry(addr, &request).await;
+    let hash = ask(addr, &request).await;
     (hash.hash, hash.hash_revision, hash.compact_revision)
 }
 
@@ -71,7 +71,7 @@ fn one_member_goes_on_from_a_snapshot() {
         assert_eq!(hash(&addr).await, before);
         assert_eq!(get(&addr, "key1").await.as_deref(), Some("value1"));
         assert_eq!(get(&addr, "key3").await, None);
-        let leases = retry(&addr, &pb::LeaseLeasesRequest::default()).await;
+        let leases = ask(&addr, &pb::LeaseLeasesRequest::default()).await;
         assert_eq!(leases.leases.len(), 1, "leases are kept");
         assert_is_the_only_member(&cluster.members[0]).await;
         assert_eq!(put(&addr, "new", "one").await, before.1 + 1);
@@ -86,7 +86,7 @@ fn one_member_goes_on_from_a_snapshot() {
 }
 
 async fn assert_is_the_only_member(member: &Server) {
-    let list = retry(member.endpoint(), &pb::MemberListRequest::default()).await;
+    let list = ask(member.endpoint(), &pb::MemberListRequest::default()).await;
     let peer = member.launch.peer_url();
     let id = keel_wire::messages::ids::member(std::slice::from_ref(&peer), "etcd-cluster");
     assert_eq!(list.members.len(), 1, "who was there before is forgotten");
@@ -127,7 +127,7 @@ fn a_raised_revision_is_never_seen_again() {
         assert_eq!((revision, compacted), (raised, raised));
         assert_eq!(get(&addr, "key1").await.as_deref(), Some("value1"));
         let all = pb::RangeRequest { count_only: true, ..range_request("\0", "\0") };
-        let all = retry(&addr, &all).await;
+        let all = ask(&addr, &all).await;
         assert_eq!(all.count, 40, "the mark of the raised revision is no key");
         let old =
             pb::RangeRequest { key: "key1".into(), revision: raised - 1, ..Default::default() };
@@ -148,7 +148,7 @@ fn what_root_restores_belongs_to_whoever_has_the_directory_above() {
     let home = dir.path().join("home");
     files::create_dir_all(&home);
     if std::os::unix::fs::chown(&home, Some(65532), Some(65533)).is_err() {
-        return skipped("only root gives directories away");
+        cannot_run("only root gives directories away");
     }
     files::write(dir.path().join("s.db"), fixtures::snapshot());
     let dirs = ["--data-dir=home/new/data", "--wal-dir=home/logs"];

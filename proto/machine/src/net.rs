@@ -178,11 +178,10 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     #[tokio::test]
+    #[ignore = "needs IPv6"]
     async fn all_addresses_are_those_of_both_families() {
         let any = SocketAddr::from((std::net::Ipv6Addr::UNSPECIFIED, 0));
-        let Ok(mut listener) = TcpNet.listen(any).await else {
-            return keel_runtime_testing::skipped("this machine has no IPv6");
-        };
+        let mut listener = TcpNet.listen(any).await.expect("this machine has IPv6");
         let port = Listener::addr(&listener).expect("it is bound").port();
         let place = format!("127.0.0.1:{port}");
         let (accepted, client) =

@@ -9,7 +9,7 @@ use keel_host::disk::{
     CommitMethod, Completion, DiskFailure, LogFiles, LogLane, PolledDisk, into_storage,
 };
 use keel_host::storage::Disk;
-use keel_runtime_testing::{disk_suite as suite, skipped};
+use keel_runtime_testing::disk_suite as suite;
 use keel_storage::DataDir;
 use keel_storage::disk::MapDisk;
 use std::os::unix::fs::FileExt;
@@ -103,6 +103,7 @@ fn the_calling_thread_writes_neither_commits_nor_spills() {
 
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "needs ext4 or XFS, with pages of 4 KiB"]
 fn a_small_commit_into_pages_in_memory_is_mapped_and_any_other_is_written() {
     // Other file systems keep their pages in memory, or copy on write.
     let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("there is room");
@@ -112,9 +113,8 @@ fn a_small_commit_into_pages_in_memory_is_mapped_and_any_other_is_written() {
     });
     let mut disk = disk.expect("the test's directory can be used");
     let kind = rustix::fs::statfs(home.path()).expect("it exists").f_type;
-    if ![0xef53, 0x5846_5342].contains(&kind) || rustix::param::page_size() != 4096 {
-        return skipped("the build's directory is neither on ext4 nor on XFS with pages of 4 KiB");
-    }
+    assert!([0xef53, 0x5846_5342].contains(&kind), "the build's directory is on ext4 or XFS");
+    assert_eq!(rustix::param::page_size(), 4096);
     let is_mapped = |disk: &mut MapDisk, number, page: u64, len| {
         let (file, before) = (File::Segment(number), io_count("wchar"));
         let write = DiskOp::Write { file, at: page * 4096, bytes: vec![vec![7; len].into()] };
@@ -168,13 +168,12 @@ fn a_failed_sync_is_told_and_ends_the_lane() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_is_found_by_allocating() {
     let home = tempfile::tempdir().expect("there is room");
     let mount = ["-t", "tmpfs", "-o", "size=1m", "keel-test"];
     let mounted = Command::new("mount").args(mount).arg(home.path()).status();
-    if !mounted.is_ok_and(|status| status.success()) {
-        return skipped("this user may not mount a small file system");
-    }
+    assert!(mounted.is_ok_and(|status| status.success()), "this user may mount a file system");
     let mut disk = open(home.path(), CommitMethod::Map);
     let file = File::Segment(1);
     let allocate = DiskOp::Allocate { file, len: 2 << 20 };

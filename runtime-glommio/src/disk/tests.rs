@@ -5,7 +5,6 @@ use keel_core::Plan;
 use keel_core::limits::PAGE;
 use keel_host::disk::CommitMethod;
 use keel_host::storage::Disk;
-use keel_runtime_testing::skipped;
 use keel_storage::DataDir;
 use keel_storage::disk::MapDisk;
 
@@ -39,10 +38,8 @@ async fn commit_together(writes: &[(usize, usize)]) -> bool {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn overlapping_commits_end_in_order_also_when_direct_io_ends_among_them() {
-    if let Err(failure) = crate::probe() {
-        return skipped(failure);
-    }
     crate::executor::run_test(async {
         // Short ones can overtake the long one, and the last overwrites its end.
         let mut writes = [(0, PAGE), (1, 400 * PAGE), (401, PAGE), (402, PAGE), (400, PAGE)];

@@ -1,18 +1,10 @@
 //! Sockets on the loopback interface, without a protocol.
 
 use super::*;
-use keel_runtime_testing::skipped;
+use crate::executor::run_test;
 use std::io::Write as _;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-/// Runs a test on an executor, or skips it if io_uring is not available.
-fn with_executor(test: impl Future<Output = ()>) {
-    if let Err(failure) = crate::probe() {
-        return skipped(failure);
-    }
-    crate::executor::run_test(test);
-}
 
 fn listen() -> (RingListener, SocketAddr) {
     let listener = RingListener::bind(any_port()).expect("the loopback has ports");
@@ -25,8 +17,9 @@ fn any_port() -> SocketAddr {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_refusal_keeps_its_kind_with_any_source_address() {
-    with_executor(async {
+    run_test(async {
         let deaf = bind_socket(any_port(), true).expect("the loopback has ports");
         let deaf = deaf.local_addr().expect("it is bound").as_socket().expect("it is TCP's");
         let (_listener, addr) = listen();
@@ -40,8 +33,9 @@ fn a_refusal_keeps_its_kind_with_any_source_address() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_client_that_is_gone_before_it_is_accepted_is_passed_over() {
-    with_executor(async {
+    run_test(async {
         let (mut listener, addr) = listen();
         let gone = std::net::TcpStream::connect(addr).expect("the kernel takes it");
         // Closing the socket now resets the connection.
@@ -54,8 +48,9 @@ fn a_client_that_is_gone_before_it_is_accepted_is_passed_over() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_connection_that_arrives_as_the_listener_goes_is_closed() {
-    with_executor(async {
+    run_test(async {
         let (mut listener, addr) = listen();
         let pause = || glommio::timer::sleep(Duration::from_millis(10));
         let mut accept = Box::pin(listener.accept());
@@ -76,8 +71,9 @@ fn a_connection_that_arrives_as_the_listener_goes_is_closed() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn an_end_that_is_announced_with_the_last_bytes_is_read() {
-    with_executor(async {
+    run_test(async {
         let (near, far) =
             Socket::pair(Domain::UNIX, Type::STREAM, None).expect("there are sockets");
         let mut stream = Stream::new(near).expect("the set has room");
@@ -91,8 +87,9 @@ fn an_end_that_is_announced_with_the_last_bytes_is_read() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn more_slices_than_the_socket_holds_arrive_in_order() {
-    with_executor(async {
+    run_test(async {
         let pair = Socket::pair(Domain::UNIX, Type::STREAM, None).expect("there are sockets");
         let [mut near, mut far] = [pair.0, pair.1].map(|it| Stream::new(it).expect("it fits"));
         let reader = spawn(async move {
@@ -123,8 +120,9 @@ async fn count_polls(task: impl Future<Output = ()>) -> usize {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn clients_who_come_all_at_once_let_others_have_their_turn() {
-    with_executor(async {
+    run_test(async {
         let (mut listener, addr) = listen();
         let connect = |_| std::net::TcpStream::connect(addr).expect("the kernel takes it");
         let herd: Vec<_> = (0..4 * ACCEPTS_PER_YIELD).map(connect).collect();
@@ -138,8 +136,9 @@ fn clients_who_come_all_at_once_let_others_have_their_turn() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_client_that_always_has_more_lets_others_have_their_turn() {
-    with_executor(async {
+    run_test(async {
         let (mut listener, addr) = listen();
         let mut client = std::net::TcpStream::connect(addr).expect("the kernel takes it");
         let (socket, _) = listener.accept().await.expect("it is there");

@@ -176,7 +176,6 @@ impl Drop for WatchedTask {
 mod tests {
     use super::*;
     use crate::executor::run_test;
-    use keel_runtime_testing::skipped;
     use std::future::pending;
     use std::sync::mpsc;
     use std::task::Poll;
@@ -234,11 +233,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs io_uring"]
     fn executors_that_wake_only_each_other_keep_going() {
         const ROUNDS: u32 = 2000;
-        if let Err(failure) = crate::probe() {
-            return skipped(failure);
-        }
         let (ping, mut pings) = tokio::sync::mpsc::unbounded_channel();
         let (pong, mut pongs) = tokio::sync::mpsc::unbounded_channel();
         let echo = async move {

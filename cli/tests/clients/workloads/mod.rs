@@ -18,7 +18,7 @@ use keel_testing::proxy::Proxy;
 use keel_testing::server::{Server, alone};
 use keel_testing::tool::Tool;
 use keel_testing::wait::TIMEOUT;
-use keel_testing::{block_on, ours, releases, skipped};
+use keel_testing::{block_on, cannot_run, ours, releases};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use place::MemberPlace;
 use std::ops::Range;
@@ -43,15 +43,15 @@ const EMPTY_ETCD_BYTES: u64 = 128_000_000;
 #[test]
 fn keel_serves_what_etcd_serves_and_restarts() {
     if let Err(error) = MemoryCgroup::create(128 << 20) {
-        return skipped(format!("no memory cgroup can be created: {error}; set KEEL_CGROUP"));
+        cannot_run(format!("no memory cgroup can be created: {error}; set KEEL_CGROUP"));
     }
     if let Err(error) = SizedVolume::mount(FileSystemKind::Xfs, ROOM_MIN) {
-        return skipped(format!("no volume can be mounted: {error}"));
+        cannot_run(format!("no volume can be mounted: {error}"));
     }
-    let Some(etcd) = releases::newest() else { return };
+    let etcd = releases::newest();
     let generator = match install::go(releases::RELEASES[0], "generator") {
         Ok(generator) => generator,
-        Err(why) => return skipped(why),
+        Err(why) => cannot_run(why),
     };
     let (mut served, mut excused, mut failed) = (0, Vec::new(), Vec::new());
     for seed in seeds() {
@@ -257,5 +257,7 @@ fn check_oom(who: &str, cgroup: &MemoryCgroup) -> Served {
 
 /// The hash of all keys and their history up to a revision; zero is the newest.
 async fn hash(member: &Server, revision: i64) -> io::Result<pb::HashKvResponse> {
-    call_within(TIMEOUT, member.endpoint(), &pb::HashKvRequest { revision }).await
+    call_within(TIMEOUT, member.endpoint(), &pb::HashKvRequest { revision })
+        .await
+        .map_err(io::Error::other)
 }

@@ -1,7 +1,7 @@
 //! Members with the autopilot, handled as a supervisor does: processes and volumes come and go, and no command
 //! changes the membership.
 
-use crate::calls::{call, put_request, range_request, retry};
+use crate::calls::{ask, call, put_request, range_request};
 use crate::cluster::{Cluster, mix_runtimes};
 use crate::files::{self, temp_dir};
 use crate::http::http_get;
@@ -247,7 +247,7 @@ impl Writer {
         assert!(!acknowledged.is_empty(), "nothing was written");
         let (all, mut revision) = (range_request("/written/", "/written0"), 0);
         for addr in (0..places.size).map(|nth| places.addr(nth)) {
-            let found = retry(addr, &all).await;
+            let found = ask(addr, &all).await;
             let keys = found.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned());
             let lost = &acknowledged - &keys.collect();
             assert!(lost.is_empty(), "{addr} lacks {lost:?}");

@@ -1,9 +1,9 @@
 //! The emulator of Azure Blob Storage by its makers, from npm.
 
+use crate::cannot_run;
 use crate::http::http_exchange;
 use crate::installed::installed;
 use crate::server::free_addr;
-use crate::skipped;
 use crate::tool::{RunningTool, Tool};
 use crate::wait::within_blocking;
 use std::path::{Path, PathBuf};
@@ -32,16 +32,16 @@ pub struct Azurite {
 }
 
 impl Azurite {
-    /// Starts an emulator; `None`, and the test counts as skipped, if it cannot be installed.
-    pub fn start() -> Option<Azurite> {
-        let script = install().map_err(skipped).ok()?;
+    /// Starts an emulator, which the first call installs.
+    pub fn start() -> Azurite {
+        let script = install().unwrap_or_else(|why| cannot_run(why));
         let mut emulator = Azurite::spawn(&script);
         let started = within_blocking(START_TIMEOUT, || {
             emulator.process.assert_runs();
             emulator.has_container()
         });
         started.expect("Azurite creates a container");
-        Some(emulator)
+        emulator
     }
 
     fn spawn(script: &Path) -> Azurite {

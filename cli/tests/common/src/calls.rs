@@ -1,28 +1,42 @@
-//! Typed calls to members that may be down, and the requests that most tests make.
+//! Typed calls, and the requests that most tests make. A call is made once, unless its test names the errors that
+//! it expects: a helper that repeated any error would hide a wrong refusal.
 
 use crate::wait::{TIMEOUT, until};
 use bytes::Bytes;
-use keel_load::http2::{Conn, ConnectionEvent, Method, once};
+use h2::client::SendRequest;
+use keel_load::http2::{Conn, ConnectionEvent, dial};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
-use std::io;
-use std::pin::Pin;
+use std::error::Error;
+use std::pin::{Pin, pin};
 use std::time::Duration;
+use tonic::{Code, Status};
 
 pub use keel_load::rpc::Rpc;
 
-/// Timeout of one attempt: a call that was forwarded to a dead leader never gets a response.
+/// Timeout of a call that may fail: one that was forwarded to a dead leader gets no response for long.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Timeout of an attempt that is repeated. It outlasts a member's default request timeout: a write that is only slow
-/// would be applied twice, and its repetitions would slow the member further.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
+/// The errors of a call that meets the loss of a leader. A write may have been applied all the same.
+pub const DURING_ELECTION: &[&str] =
+    &["etcdserver: request timed out", "etcdserver: leader changed", "etcdserver: no leader"];
+/// The refusal of a membership change until the members have been connected for 5 s.
+pub const UNTIL_CONNECTED: &[&str] = &["etcdserver: unhealthy cluster"];
+/// The refusal to promote a learner that is behind.
+pub const UNTIL_CAUGHT_UP: &[&str] = &["can only promote a learner member which is in sync"];
+/// The error of a member that has not opened its port yet.
+pub const UNTIL_LISTENING: &[&str] = &["Connection refused"];
+
+/// The length of the flag and the size before a message of gRPC.
+const PREFIX_BYTES: usize = 5;
+
+type AnyError = Box<dyn Error + Send + Sync>;
 
 /// A future whose code is compiled here, and not again in each test program.
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Makes one attempt, which may fail.
-pub async fn call<R: Rpc>(addr: &str, request: &R) -> io::Result<R::Response> {
+pub async fn call<R: Rpc>(addr: &str, request: &R) -> Result<R::Response, Status> {
     call_within(CALL_TIMEOUT, addr, request).await
 }
 
@@ -31,34 +45,38 @@ pub async fn call_within<R: Rpc>(
     timeout: Duration,
     addr: &str,
     request: &R,
-) -> io::Result<R::Response> {
+) -> Result<R::Response, Status> {
     Ok(decode::<R>(attempt(timeout, addr, R::PATH, &request.encode_to_vec()).await?))
 }
 
-/// Makes one attempt, which must succeed within [`TIMEOUT`].
+/// Makes one attempt, which must succeed.
 pub async fn ask<R: Rpc>(addr: &str, request: &R) -> R::Response {
-    match call_within(TIMEOUT, addr, request).await {
-        Ok(response) => response,
-        Err(error) => {
-            panic!("expected that {addr} answers {} at the first attempt: {error}", R::PATH)
-        }
-    }
+    retry(addr, request, &[]).await
 }
 
-/// Repeats a call until it succeeds.
-pub async fn retry<R: Rpc>(addr: &str, request: &R) -> R::Response {
-    decode::<R>(repeat(RETRY_TIMEOUT, addr, R::PATH, &request.encode_to_vec()).await)
+/// Repeats a call while its error has one of these texts. Any other error fails the test.
+pub async fn retry<R: Rpc>(addr: &str, request: &R, expected: &[&str]) -> R::Response {
+    decode::<R>(repeat(addr, R::PATH, &request.encode_to_vec(), expected).await)
 }
 
 fn repeat<'a>(
-    timeout: Duration,
     addr: &'a str,
     path: &'a str,
     request: &'a [u8],
+    expected: &'a [&str],
 ) -> Boxed<'a, Bytes> {
     Box::pin(async move {
         let what = format!("{addr} answers {path}");
-        until(&what, async || attempt(timeout, addr, path, request).await).await
+        let check = |error: &Status| {
+            let is_expected = expected.iter().any(|text| error.message().contains(text));
+            assert!(
+                is_expected,
+                "expected that {what}, but got {:?}: {}",
+                error.code(),
+                error.message()
+            );
+        };
+        until(&what, async || attempt(TIMEOUT, addr, path, request).await.inspect_err(check)).await
     })
 }
 
@@ -67,37 +85,85 @@ fn attempt<'a>(
     addr: &'a str,
     path: &'a str,
     request: &'a [u8],
-) -> Boxed<'a, io::Result<Bytes>> {
+) -> Boxed<'a, Result<Bytes, Status>> {
     Box::pin(async move {
-        tokio::time::timeout(timeout, once(addr, &Method::new(path), request)).await?
+        match tokio::time::timeout(timeout, connect_and_call(addr, path, request)).await {
+            Ok(result) => result.map_err(Status::from_error),
+            Err(_) => Err(Status::deadline_exceeded(format!("no response within {timeout:?}"))),
+        }
     })
+}
+
+/// One call on a connection of its own. No other task drives that, so it is closed on return: a member that stops
+/// would wait for it.
+async fn connect_and_call(addr: &str, path: &str, request: &[u8]) -> Result<Bytes, AnyError> {
+    let (sender, connection) = h2::client::handshake(dial(addr).await?).await?;
+    let mut call = pin!(exchange(sender, path, request));
+    tokio::select! {
+        result = &mut call => result,
+        // The call then gets the rest of its response, or the connection's error.
+        _ = connection => call.await,
+    }
+}
+
+async fn exchange(
+    mut sender: SendRequest<Bytes>,
+    path: &str,
+    request: &[u8],
+) -> Result<Bytes, AnyError> {
+    let head = hyper::Request::post(format!("http://localhost{path}"))
+        .header("content-type", "application/grpc")
+        .header("te", "trailers");
+    let (response, mut upload) = sender.send_request(head.body(())?, false)?;
+    let len = u32::try_from(request.len())?.to_be_bytes();
+    upload.send_data([&[0][..], &len, request].concat().into(), true)?;
+
+    let (head, mut download) = response.await?.into_parts();
+    // A refusal has no body, and a reset may follow it if the request is still on its way.
+    if let Some(refusal) = Status::from_header_map(&head.headers) {
+        return Err(refusal.into());
+    }
+    let mut message = Vec::new();
+    while let Some(piece) = download.data().await.transpose()? {
+        download.flow_control().release_capacity(piece.len())?;
+        message.extend_from_slice(&piece);
+    }
+    match download.trailers().await?.as_ref().and_then(Status::from_header_map) {
+        Some(status) if status.code() == Code::Ok => Ok(Bytes::from(message).slice(PREFIX_BYTES..)),
+        Some(status) => Err(status.into()),
+        None => Err(format!("the response is {}, without a status of gRPC", head.status).into()),
+    }
 }
 
 fn decode<R: Rpc>(response: Bytes) -> R::Response {
     R::Response::decode(response).expect("the response has the type of its method")
 }
 
-/// Puts a text, with retries. Returns the revision.
+/// Puts a text. Returns the revision.
 pub async fn put(addr: &str, key: &str, value: &str) -> i64 {
-    retry(addr, &put_request(key, value)).await.header.expect("a response has a header").revision
+    put_despite(&[], addr, key, value).await
 }
 
-/// Reads a key's value linearizably, with retries.
+/// Like [`put`], and [repeats](retry) it after these errors.
+pub async fn put_despite(expected: &[&str], addr: &str, key: &str, value: &str) -> i64 {
+    let response = retry(addr, &put_request(key, value), expected).await;
+    response.header.expect("a response has a header").revision
+}
+
+/// Reads a key's value linearizably.
 pub async fn get(addr: &str, key: &str) -> Option<String> {
-    let found = retry(addr, &get_request(key)).await;
+    let found = ask(addr, &get_request(key)).await;
     found.kvs.first().map(|kv| String::from_utf8_lossy(&kv.value).into_owned())
 }
 
-/// A member's status, with retries.
+/// A member's status.
 pub async fn status(addr: &str) -> pb::StatusResponse {
-    retry(addr, &pb::StatusRequest {}).await
+    ask(addr, &pb::StatusRequest {}).await
 }
 
-/// A member's hash at a revision, or at its newest for 0. Retries until the member has reached the revision.
+/// A member's hash at a revision, or at its newest for 0. Waits until the member has reached the revision.
 pub async fn hash_kv(addr: &str, revision: i64) -> pb::HashKvResponse {
-    // This call is not forwarded, and takes time on a large state.
-    let request = pb::HashKvRequest { revision }.encode_to_vec();
-    decode::<pb::HashKvRequest>(repeat(TIMEOUT, addr, pb::HashKvRequest::PATH, &request).await)
+    retry(addr, &pb::HashKvRequest { revision }, &["is a future revision"]).await
 }
 
 /// A request that puts a text.

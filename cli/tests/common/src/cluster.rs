@@ -1,10 +1,10 @@
 //! A cluster under test: its start, its leader, changes of its membership, and what its members agree on.
 
-use crate::calls::{call, hash_kv, retry, status};
+use crate::calls::{UNTIL_CAUGHT_UP, UNTIL_CONNECTED, ask, call, hash_kv, retry, status};
 use crate::files::temp_dir;
 use crate::server::{Launch, Server};
 use crate::wait::{such_that, until};
-use crate::{block_on, ours, runtimes};
+use crate::{block_on, chosen_runtime, ours, runtimes};
 use keel_load::cluster::{leader_among, numbered_member, set_initial_cluster};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::path::{Path, PathBuf};
@@ -12,9 +12,6 @@ use std::time::Duration;
 
 /// How long the other members have to be connected before a membership change, in etcd and in keel.
 pub const CONNECTED: Duration = Duration::from_secs(5);
-
-/// The flag for a test whose leader has to stay. By default, a sync or a pause of a second replaces it.
-pub const STABLE_LEADER: &str = "--election-timeout=5000";
 
 /// How a member joins.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -133,10 +130,14 @@ impl Cluster {
     pub async fn add_member(&mut self, binary: &Path, first: JoinAs) {
         let (launch, is_learner) = (self.newcomer(binary), first == JoinAs::Learner);
         let add = pb::MemberAddRequest { peer_ur_ls: vec![launch.peer_url()], is_learner };
-        let id = retry(self.addr(0), &add).await.member.expect("the response names the member").id;
+        let id = retry(self.addr(0), &add, UNTIL_CONNECTED)
+            .await
+            .member
+            .expect("the response names the member")
+            .id;
         let mut newcomer = Server::spawn(launch);
         if is_learner {
-            retry(self.addr(0), &pb::MemberPromoteRequest { id }).await;
+            retry(self.addr(0), &pb::MemberPromoteRequest { id }, UNTIL_CAUGHT_UP).await;
         }
         newcomer.ready().await;
         self.members.push(newcomer);
@@ -149,7 +150,7 @@ impl Cluster {
         until(&format!("{} is removed", gone.launch.name), async || {
             // The removal may take effect although its response is lost.
             let response = call(self.addr(0), &pb::MemberRemoveRequest { id }).await;
-            let list = retry(self.addr(0), &pb::MemberListRequest::default()).await;
+            let list = ask(self.addr(0), &pb::MemberListRequest::default()).await;
             such_that(response, |_| list.members.iter().all(|member| member.id != id)).map(drop)
         })
         .await;
@@ -193,10 +194,10 @@ fn member(number: usize, binary: &Path, dir: &Path) -> Launch {
     numbered_member(number, binary, dir).expect("loopback has free ports")
 }
 
-/// Distributes keel members over the runtimes, unless `ETCD_RUNTIME` is set, and gives each another
+/// Distributes keel members over the runtimes, unless `KEEL_RUNTIME` is set, and gives each another
 /// number of shards, whatever the number of cores.
 pub fn mix_runtimes<'a>(ours: impl Iterator<Item = &'a mut Launch>) {
-    if std::env::var_os("ETCD_RUNTIME").is_some() {
+    if chosen_runtime().is_some() {
         return;
     }
     for (nth, (launch, runtime)) in ours.zip(runtimes().into_iter().rev().cycle()).enumerate() {

@@ -1,7 +1,7 @@
 //! File systems that fail as disks do. Each is removed when it is dropped.
 
+use crate::cannot_run;
 use crate::files::{self, temp_dir};
-use keel_runtime_testing::skipped;
 use keel_sim::real::TmpfsVolume;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -11,17 +11,17 @@ use tempfile::TempDir;
 
 pub use keel_sim::real::{DiskLayer, FreezableDisk};
 
-/// The volume of the action `limit-disk`, at a new directory; `None` if this user may not mount it.
-pub fn small_disk(at: &Path, bytes: u64) -> Option<TmpfsVolume> {
+/// The volume of the action `limit-disk`, at a new directory.
+pub fn small_disk(at: &Path, bytes: u64) -> TmpfsVolume {
     files::create_dir_all(at);
-    let volume = TmpfsVolume::mount(at).map_err(skipped).ok()?;
+    let volume = TmpfsVolume::mount(at).unwrap_or_else(|why| cannot_run(why));
     volume.resize(Some(bytes)).expect("a mounted volume can be resized");
-    Some(volume)
+    volume
 }
 
-/// The disk of the action `freeze-disk`; `None` if this user may not mount it.
-pub fn freezable_disk() -> Option<FreezableDisk> {
-    FreezableDisk::mount().map_err(skipped).ok()
+/// The disk of the action `freeze-disk`.
+pub fn freezable_disk() -> FreezableDisk {
+    FreezableDisk::mount().unwrap_or_else(|why| cannot_run(why))
 }
 
 /// A disk whose file system, btrfs, detects when the device returns other data than was written:
@@ -31,8 +31,8 @@ pub struct ChecksummedDisk {
 }
 
 impl ChecksummedDisk {
-    /// `None` if there is no such file system, or if this user may not mount it.
-    pub fn mount() -> Option<ChecksummedDisk> {
+    /// Makes and mounts one.
+    pub fn mount() -> ChecksummedDisk {
         let disk = ChecksummedDisk { dir: temp_dir() };
         files::create_dir_all(disk.path());
         // A single copy of all data: with two, the file system would repair the block.
@@ -40,10 +40,9 @@ impl ChecksummedDisk {
             && run("mkfs.btrfs", &["-q", "-m", "single", "-d", "single"], &[&disk.image()])
             && disk.attach();
         if !made {
-            skipped("btrfs cannot be made here (btrfs-progs), or this user may not mount it");
-            return None;
+            cannot_run("btrfs cannot be made here (btrfs-progs), or this user may not mount it");
         }
-        Some(disk)
+        disk
     }
 
     /// Where it is mounted.

@@ -1,7 +1,7 @@
 //! helm from conda-forge, without a cluster.
 
+use crate::cannot_run;
 use crate::installed::installed;
-use crate::skipped;
 use crate::tool::Tool;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,15 +11,15 @@ use std::process::Command;
 pub struct Helm(PathBuf);
 
 impl Helm {
-    /// `None`, and the test counts as skipped, if helm cannot be installed.
-    pub fn find() -> Option<Helm> {
+    /// The program, which the first call installs.
+    pub fn find() -> Helm {
         let found = installed("helm", "bin/helm", |dir| {
             let mut command = Command::new("micromamba");
             command.args(["create", "--quiet", "--yes", "--channel=conda-forge", "--prefix"]);
             command.arg(dir).arg("kubernetes-helm");
             command
         });
-        found.map(Helm).map_err(skipped).ok()
+        found.map(Helm).unwrap_or_else(|why| cannot_run(why))
     }
 
     /// Runs a command on a chart, and returns its output or its error.

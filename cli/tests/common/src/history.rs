@@ -1,7 +1,7 @@
 //! Clients for tests whose steps no scenario can describe, such as a change of a member's program. The
 //! simulator's invariants check that their operations are linearizable.
 
-use crate::calls::{call, put_request, retry};
+use crate::calls::{ask, call, put_request};
 use crate::wait::{POLL_INTERVAL, until};
 use keel_core::LeaseId;
 use keel_sim::history::{self as simulated, Call, Outcome};
@@ -144,7 +144,7 @@ async fn committed_history(addr: &str) -> CommittedHistory {
     for key in (0..KEYS).map(name) {
         let mut request = pb::RangeRequest { key: key.clone().into(), ..Default::default() };
         loop {
-            let range = retry(addr, &request).await;
+            let range = ask(addr, &request).await;
             let Some(kv) = range.kvs.first() else { break };
             let change =
                 Change { key: key.clone(), value: Some(text(&kv.value)), lease: LeaseId::NONE };

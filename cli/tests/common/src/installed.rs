@@ -1,6 +1,6 @@
 //! Servers of others, which a package manager installs among cargo's files for tests.
 
-use crate::program;
+use crate::kept_files;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -11,8 +11,7 @@ pub(crate) fn installed(
     file: &str,
     installer: impl FnOnce(&Path) -> Command,
 ) -> Result<PathBuf, String> {
-    let target = program("etcd").ancestors().nth(2).expect("a target directory").to_owned();
-    let files = target.join("tmp");
+    let files = kept_files();
     let (dir, found) = (files.join(name), files.join(name).join(file));
     fs::create_dir_all(&files).map_err(|error| error.to_string())?;
     // Two test programs may need it at the same time: one installs, the other waits.

@@ -1,6 +1,6 @@
 //! A state that is larger than what a member may hold in memory while it receives it.
 
-use crate::calls::{retry, sized_put_request, txn_request};
+use crate::calls::{ask, sized_put_request, txn_request};
 use crate::cluster::Cluster;
 use crate::server::Server;
 use crate::wait::POLL_INTERVAL;
@@ -23,7 +23,7 @@ pub async fn write(cluster: &mut Cluster) {
     let addr = cluster.addrs()[0].clone();
     for nth in 0..TXNS {
         let put = |key| sized_put_request(&format!("/large/{nth}/{key}"), VALUE);
-        retry(&addr, &txn_request((0..VALUES).map(put).collect())).await;
+        ask(&addr, &txn_request((0..VALUES).map(put).collect())).await;
     }
 }
 

@@ -5,7 +5,7 @@
 //!   tool, terminal, shells             any other program
 //!   calls, http, open_calls            requests
 //!   wait, files                        polling and file operations
-//!   releases                           etcd's own programs
+//!   releases, builds                   etcd's own programs, and other builds of keel's
 //!   history, kill, large_state         workloads with their checks
 //!   certificates, openssl, disks,      what surrounds them
 //!   chains, collector, minio, azurite,
@@ -16,6 +16,7 @@
 
 pub mod autopilot;
 pub mod azurite;
+pub mod builds;
 pub mod calls;
 pub mod certificates;
 pub mod cgroup;
@@ -49,10 +50,13 @@ pub mod transcripts;
 pub mod wait;
 mod wire;
 
-pub use keel_runtime_testing::{disk_suite, skipped};
+pub use keel_runtime_testing::disk_suite;
 
+use std::ffi::OsStr;
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::pin::{Pin, pin};
+use std::process::Command;
 use std::thread;
 
 /// Path of a program of this workspace.
@@ -71,20 +75,43 @@ pub fn ours() -> PathBuf {
     program("etcd")
 }
 
-/// The flag of each runtime that is available in this build and on this machine; a missing one is a skip.
+/// Cargo's directory for the files of tests, in which other programs are installed.
+pub(crate) fn kept_files() -> PathBuf {
+    ours().ancestors().nth(2).expect("a target directory").join("tmp")
+}
+
+/// A command that gets none of the `ETCD*` variables of the shell in which the tests run.
+pub fn command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    let names = std::env::vars_os().map(|(name, _)| name);
+    for name in names.filter(|name| name.as_encoded_bytes().starts_with(b"ETCD")) {
+        command.env_remove(name);
+    }
+    command
+}
+
+/// Fails a test that was started on a machine which lacks what it needs. An early return would count as a pass.
+#[track_caller]
+pub fn cannot_run(why: impl Display) -> ! {
+    panic!("this machine cannot run this test: {why}; `.ci/needs` lists what tests need");
+}
+
+/// The runtime that `KEEL_RUNTIME` chooses for members whose test names none.
+pub(crate) fn chosen_runtime() -> Option<String> {
+    std::env::var("KEEL_RUNTIME").ok()
+}
+
+/// The flag of each runtime that is available in this build and on this machine. CI demands both.
 pub fn runtimes() -> Vec<&'static str> {
     match keel_cli::server::why_not_glommio() {
         None => vec!["--runtime=tokio", "--runtime=glommio"],
-        Some(why) => {
-            skipped(why);
-            vec!["--runtime=tokio"]
-        }
+        Some(_) => vec!["--runtime=tokio"],
     }
 }
 
 /// The flag of each runtime, and of each method that tokio's commits can be forced to.
 pub fn commit_methods() -> Vec<&'static str> {
-    let is_tokio = std::env::var("ETCD_RUNTIME").ok().is_none_or(|name| name != "glommio");
+    let is_tokio = chosen_runtime().is_none_or(|name| name != "glommio");
     let forced = ["--wal-commit=map", "--wal-commit=write"].into_iter().filter(|_| is_tokio);
     runtimes().into_iter().chain(forced).collect()
 }

@@ -1,10 +1,10 @@
 //! A real S3 server with TLS: MinIO, from conda-forge.
 
+use crate::cannot_run;
 use crate::certificates::Authority;
 use crate::files::{self, temp_dir};
 use crate::installed::installed;
 use crate::server::free_addr;
-use crate::skipped;
 use crate::tool::{RunningTool, Tool};
 use crate::wait::until_blocking;
 use std::net::TcpStream;
@@ -25,15 +25,15 @@ pub struct Minio {
 }
 
 impl Minio {
-    /// Starts a server; `None`, and the test counts as skipped, if MinIO cannot be installed.
-    pub fn start() -> Option<Minio> {
-        let binary = install().map_err(skipped).ok()?;
+    /// Starts a server, which the first call installs.
+    pub fn start() -> Minio {
+        let binary = install().unwrap_or_else(|why| cannot_run(why));
         let mut server = Minio::spawn(&binary);
         until_blocking("MinIO listens", || {
             server.process.assert_runs();
             TcpStream::connect(&server.address)
         });
-        Some(server)
+        server
     }
 
     fn spawn(binary: &Path) -> Minio {

@@ -1,6 +1,6 @@
 //! Calls that stay open until the server, or what they wait for, ends them.
 
-use crate::calls::{retry, watch_request};
+use crate::calls::{ask, watch_request};
 use crate::wait::{such_that, until};
 use keel_wire::messages::pb::grpc::health::v1::HealthCheckRequest;
 use keel_wire::messages::pb::grpc::health::v1::health_client::HealthClient;
@@ -17,16 +17,16 @@ const HOLDER: i64 = 1;
 pub async fn hold(addr: &str) {
     for id in HOLDER..HOLDER + 5 {
         let grant = pb::LeaseGrantRequest { ttl: 600, id };
-        retry(addr, &grant).await;
+        ask(addr, &grant).await;
     }
-    retry(addr, &wanted(HOLDER)).await;
-    retry(addr, &stands(HOLDER)).await;
+    ask(addr, &wanted(HOLDER)).await;
+    ask(addr, &stands(HOLDER)).await;
 }
 
 /// All keys.
 pub async fn keys(addr: &str) -> Vec<String> {
     let all = pb::RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..<_>::default() };
-    let range = retry(addr, &all).await;
+    let range = ask(addr, &all).await;
     range.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned()).collect()
 }
 

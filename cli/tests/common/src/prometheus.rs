@@ -1,9 +1,9 @@
 //! Prometheus and promtool, unpacked from Debian's package: conda-forge's has no promtool.
 
+use crate::cannot_run;
 use crate::http::http_exchange;
 use crate::installed::installed;
 use crate::server::free_addr;
-use crate::skipped;
 use crate::tool::RunningTool;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -13,14 +13,14 @@ const UNPACK: &str = r#"mkdir -p "$0" && cd "$0" &&
     { apt-get download prometheus || { apt-get update && apt-get download prometheus; }; } &&
     dpkg --extract prometheus_*.deb ."#;
 
-/// The program; `None`, and the test counts as skipped, if it cannot be installed.
-pub fn promtool() -> Option<PathBuf> {
+/// The program, which the first call installs.
+pub fn promtool() -> PathBuf {
     let found = installed("prometheus", "usr/bin/promtool", |dir| {
         let mut command = Command::new("sh");
         command.args(["-c", UNPACK]).arg(dir);
         command
     });
-    found.map_err(skipped).ok()
+    found.unwrap_or_else(|why| cannot_run(why))
 }
 
 /// A running server. Killed when dropped.
@@ -30,14 +30,14 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts a server with the `prometheus.yml` of a directory; `None` as for [`promtool`].
-    pub fn start(dir: &Path) -> Option<Prometheus> {
-        let mut command = Command::new(promtool()?.with_file_name("prometheus"));
+    /// Starts a server with the `prometheus.yml` of a directory.
+    pub fn start(dir: &Path) -> Prometheus {
+        let mut command = Command::new(promtool().with_file_name("prometheus"));
         let address = free_addr();
         command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=series"]);
         command.args(["--log.level=error", "--web.listen-address", &address]);
         let process = RunningTool::start(command.current_dir(dir).env_clear());
-        Some(Prometheus { _process: process, address })
+        Prometheus { _process: process, address }
     }
 
     /// The labels of each alert that fires; `None` while the server starts.

@@ -26,7 +26,7 @@ impl Proxy {
 
     /// Starts the proxy of a given program.
     pub fn start_program(binary: &Path, command: &str, endpoints: &str, flags: &[&str]) -> Proxy {
-        Proxy::start_with(Command::new(binary), command, endpoints, flags)
+        Proxy::start_with(crate::command(binary), command, endpoints, flags)
     }
 
     /// Starts the proxy of the program that `start` runs.

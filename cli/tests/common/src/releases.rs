@@ -1,6 +1,6 @@
 //! etcd's own programs, built from the Go module proxy.
 
-use crate::{program, skipped};
+use crate::{cannot_run, kept_files};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -25,22 +25,18 @@ pub struct Release {
     pub etcdutl: PathBuf,
 }
 
-/// The programs of the newest release, built on the first call; `None`, and the test counts as
-/// skipped, if they are unavailable.
-pub fn newest() -> Option<&'static Release> {
+/// The programs of the newest release, built on the first call.
+pub fn newest() -> &'static Release {
     release(RELEASES[0])
 }
 
 /// The programs of a given release.
-pub fn release(version: &str) -> Option<&'static Release> {
-    static FOUND: [OnceLock<Result<Release, String>>; RELEASES.len()] =
-        [const { OnceLock::new() }; RELEASES.len()];
+pub fn release(version: &str) -> &'static Release {
+    static FOUND: [OnceLock<Release>; RELEASES.len()] = [const { OnceLock::new() }; RELEASES.len()];
     let nth = RELEASES.iter().position(|known| *known == version).expect("it is a release in use");
-    FOUND[nth]
-        .get_or_init(|| find(version))
-        .as_ref()
-        .map_err(|why| skipped(format!("no etcd {version}: {why}")))
-        .ok()
+    FOUND[nth].get_or_init(|| {
+        find(version).unwrap_or_else(|why| cannot_run(format!("no etcd {version}: {why}")))
+    })
 }
 
 fn find(version: &str) -> Result<Release, String> {
@@ -61,9 +57,7 @@ fn find(version: &str) -> Result<Release, String> {
 }
 
 fn build(version: &str) -> Result<PathBuf, String> {
-    // Cargo's directory for files of tests: two levels above the programs.
-    let target = program("etcd").ancestors().nth(2).expect("a target directory").to_owned();
-    let dir = target.join("tmp").join(format!("peers-{version}"));
+    let dir = kept_files().join(format!("peers-{version}"));
     let done = dir.join("done");
     fs::create_dir_all(&dir).map_err(|error| error.to_string())?;
     // Two test programs may need them at the same time: one builds, the other waits.

@@ -3,20 +3,17 @@
 use crate::calls::status;
 use crate::files::temp_dir;
 use crate::http::http_get;
-use crate::tool::{Tool, etcdctl, etcdutl};
+use crate::tool::{Tool, UNHURRIED, etcdctl, etcdutl};
 use crate::wait::{such_that, until, until_blocking};
+use crate::{chosen_runtime, command};
 use keel_load::process::{self, Usage};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::ExitStatus;
+use std::process::{Command, ExitStatus};
 use tempfile::TempDir;
 
 pub use keel_load::child::Signal;
 pub use keel_load::process::Launch;
-
-/// The flag for a lone member under heavy load: its requests time out after 25 s, not after 7 s. Its leases last at
-/// least 15 s.
-pub const LONG_TIMEOUTS: &str = "--election-timeout=10000";
 
 /// How many lines of each log a failed test shows.
 const LINES_SHOWN: usize = 25;
@@ -239,6 +236,11 @@ impl Server {
         etcdctl(self.endpoint()).in_dir(&self.launch.dir)
     }
 
+    /// The same with [`UNHURRIED`].
+    pub fn unhurried_ctl(&self) -> Tool {
+        self.ctl().args(&UNHURRIED)
+    }
+
     /// keel's etcdutl, in the directory above its data.
     pub fn utl(&self) -> Tool {
         etcdutl(&self.launch.dir)
@@ -294,7 +296,20 @@ impl Drop for Server {
 
 #[track_caller]
 fn spawn(launch: &Launch) -> process::Server {
-    process::Server::launch(launch.clone()).expect("the member's program can be started")
+    process::Server::launch_with(member_command(launch), launch.clone())
+        .expect("the member's program can be started")
+}
+
+/// The command that starts a member, without the `ETCD*` variables of the test's shell.
+pub fn member_command(launch: &Launch) -> Command {
+    let plain = launch.command();
+    let mut start = command(plain.get_program());
+    start.args(plain.get_args());
+    // A setting that is given twice is an error.
+    if !launch.extra.iter().any(|flag| flag.starts_with("--runtime")) {
+        start.envs(chosen_runtime().map(|runtime| ("ETCD_RUNTIME", runtime)));
+    }
+    start
 }
 
 /// Adds the end of a log to the output of a failed test.

@@ -1,9 +1,8 @@
-//! Completion scripts: there is one for each shell, and each installed shell can parse its own.
+//! Completion scripts: there is one for each shell, and those that Debian has can parse theirs.
 
 use crate::tool::{Tool, ToolOutput};
 use std::io::Write;
 use std::path::Path;
-use std::process::Command;
 use tempfile::NamedTempFile;
 
 const SHELLS: [&str; 4] = ["bash", "zsh", "fish", "powershell"];
@@ -17,10 +16,9 @@ pub fn check_completion(tool: &Path, commands: &[&str]) {
         }
         let mut file = NamedTempFile::new().expect("a temporary file can be made");
         file.write_all(script.as_bytes()).expect("it can be written");
-        // Parses the script without running it.
-        match Command::new(shell).arg("-n").arg(file.path()).output() {
-            Ok(parsed) => assert!(parsed.status.success(), "{shell} cannot parse its script"),
-            Err(error) => assert!(shell != "bash", "bash is everywhere: {error}"),
+        if shell != "powershell" {
+            // Parses the script without running it.
+            Tool::new(shell).args("-n").ok(&[file.path()]);
         }
     }
 }
@@ -28,7 +26,7 @@ pub fn check_completion(tool: &Path, commands: &[&str]) {
 /// What a tool answers a completion script of cobra's for the last word of a line: the candidates and
 /// cobra's directive.
 pub fn answer(tool: &Path, line: &str) -> String {
-    let output = ToolOutput::of(Command::new(tool).arg("__completeNoDesc").args(line.split(' ')));
+    let output = ToolOutput::of(crate::command(tool).arg("__completeNoDesc").args(line.split(' ')));
     output.ok().lines().collect::<Vec<_>>().join(" ")
 }
 
@@ -39,7 +37,7 @@ pub fn candidates(tool: &Path, line: &str) -> String {
         r#"source <("$1" completion bash); COMP_WORDS=({name} "${{@:2}}"); COMP_CWORD=$(($# - 1))
         _{name} {name} "${{@: -1}}" "${{COMP_WORDS[-2]}}"; echo "${{COMPREPLY[@]}}""#
     );
-    let mut bash = Command::new("bash");
+    let mut bash = crate::command("bash");
     let bash = bash.args(["-c", &program, "bash"]).arg(tool).args(line.split(' '));
     let output = ToolOutput::of(bash).ok();
     let mut words: Vec<&str> = output.split_whitespace().collect();

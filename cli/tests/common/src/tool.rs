@@ -12,29 +12,11 @@ use std::process::{ChildStdin, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 use tempfile::NamedTempFile;
 
-/// The commands of etcdctl that give up after 5 s, or after 2 s without a login.
-const SHORT_COMMANDS: [&str; 11] = [
-    "auth",
-    "compact",
-    "compaction",
-    "defrag",
-    "del",
-    "get",
-    "lease",
-    "put",
-    "role",
-    "txn",
-    "user",
-];
+/// The flags of etcdctl in the tests of `cargo test`, whose results must not depend on the machine's speed.
+pub const UNHURRIED: [&str; 2] = ["--dial-timeout=60s", "--command-timeout=60s"];
 
-/// The flags that give a short command of etcdctl time on a busy machine. Its own flags follow, and override them.
-///
-/// They stay below the 30 s after which a stalled reader is reset, so a command that waits for that still fails.
-pub(crate) fn longer_timeouts(words: &[impl AsRef<OsStr>]) -> &'static [&'static str] {
-    let is_short =
-        words.iter().any(|word| SHORT_COMMANDS.iter().any(|name| word.as_ref() == *name));
-    if is_short { &["--dial-timeout=20s", "--command-timeout=20s"] } else { &[] }
-}
+/// The errors of the tools for a point in time that the archive has not reached yet.
+pub const UNTIL_ARCHIVED: &[&str] = &["holds no archive", "does not hold"];
 
 /// keel's etcdctl for these endpoints.
 pub fn etcdctl(endpoints: &str) -> Tool {
@@ -142,7 +124,7 @@ impl Tool {
     }
 
     fn command_with(&self, args: Vec<OsString>) -> Command {
-        let mut command = Command::new(&self.program);
+        let mut command = crate::command(&self.program);
         if self.clears_env {
             command.env_clear();
         }
@@ -171,14 +153,7 @@ impl Tool {
     /// Runs a command that must succeed. Returns its standard output.
     #[track_caller]
     pub fn ok(&self, words: &(impl Words + ?Sized)) -> String {
-        self.clone().args(words).with_longer_timeouts().run("").ok()
-    }
-
-    fn with_longer_timeouts(mut self) -> Tool {
-        if self.program.ends_with("etcdctl") {
-            self.args = [longer_timeouts(&self.args).to_args(), self.args].concat();
-        }
-        self
+        self.run(words).ok()
     }
 
     /// Runs a command that must fail. Returns its standard error.
@@ -187,11 +162,13 @@ impl Tool {
         self.run(words).fails()
     }
 
-    /// Repeats a command until it succeeds, blocking the thread. Returns its standard output.
+    /// Repeats a command while its error has one of these texts, blocking the thread. Returns its standard output.
     #[track_caller]
-    pub fn retry(&self, words: &(impl Words + ?Sized)) -> String {
-        let attempt = || such_that(self.run(words), |output| output.status.success());
-        until_blocking("the command succeeds", attempt).stdout
+    pub fn retry(&self, words: &(impl Words + ?Sized), expected: &[&str]) -> String {
+        let is_final = |output: &ToolOutput| {
+            output.status.success() || !expected.iter().any(|text| output.stderr.contains(text))
+        };
+        until_blocking("the command succeeds", || such_that(self.run(words), is_final)).ok()
     }
 
     /// Starts it without waiting for it.

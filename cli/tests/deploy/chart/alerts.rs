@@ -3,7 +3,7 @@
 use crate::object;
 use keel_testing::autopilot::{Places, Writer};
 use keel_testing::block_on;
-use keel_testing::calls::retry;
+use keel_testing::calls::ask;
 use keel_testing::disks::{DiskLayer, freezable_disk};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::helm::Helm;
@@ -55,7 +55,7 @@ fn unit_test(name: &str, case: &Value) -> Value {
 
 #[test]
 fn each_rule_passes_its_unit_tests() {
-    let (Some(helm), Some(promtool)) = (Helm::find(), promtool()) else { return };
+    let (helm, promtool) = (Helm::find(), promtool());
     let (rules, dir) = (rules(&helm), temp_dir());
     let table = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/deploy/chart/alerts.yaml");
     let table = files::read_to_string(table);
@@ -71,7 +71,7 @@ fn each_rule_passes_its_unit_tests() {
 }
 
 /// Scrapes the members with the labels of the ServiceMonitor. Rules wait a second for each of their minutes.
-fn monitor(helm: &Helm, places: &Places) -> Option<Prometheus> {
+fn monitor(helm: &Helm, places: &Places) -> Prometheus {
     let mut rules = rules(helm);
     for rule in &mut rules {
         rule["for"] = rule["for"].as_str().expect("minutes").replace('m', "s").into();
@@ -93,14 +93,14 @@ fn monitor(helm: &Helm, places: &Places) -> Option<Prometheus> {
 
 #[test]
 fn a_hung_disk_an_alarm_and_a_lost_quorum_fire_in_prometheus() {
-    let Some(helm) = Helm::find() else { return };
+    let helm = Helm::find();
     let pod = &object(&helm, "{}", "StatefulSet")["spec"]["template"]["spec"];
     let probe = pod["containers"][0]["readinessProbe"]["httpGet"]["path"].as_str().expect("a path");
     // Dropped after the disk: a process cannot end while it waits for that.
     let mut places = Places::new(3, 3);
-    let Some(mut disk) = freezable_disk() else { return };
+    let mut disk = freezable_disk();
     places.launches[2].dir = disk.path().join("member");
-    let Some(prometheus) = monitor(&helm, &places) else { return };
+    let prometheus = monitor(&helm, &places);
     let fires = |name: &str, label: &str, value: &str| {
         prometheus.firing()?.into_iter().find(|it| it["alertname"] == name && it[label] == value)
     };
@@ -124,7 +124,7 @@ fn a_hung_disk_an_alarm_and_a_lost_quorum_fire_in_prometheus() {
             alarm: pb::AlarmType::Nospace.into(),
             member_id: 1,
         };
-        retry(places.addr(0), &no_space).await;
+        ask(places.addr(0), &no_space).await;
         places.until("an alarm fires", || fires("EtcdAlarm", "alarm_type", "NOSPACE")).await;
         places.until("pods stay ready", || places.answers(0, probe)).await;
 

@@ -28,13 +28,13 @@ fn object(helm: &Helm, values: &str, kind: &str) -> Value {
 
 #[test]
 fn helm_finds_no_fault() {
-    let Some(helm) = Helm::find() else { return };
+    let helm = Helm::find();
     helm.run(&chart(), &["lint", "--strict"], "").expect("it passes");
 }
 
 #[test]
 fn values_lead_to_what_the_table_says() {
-    let Some(helm) = Helm::find() else { return };
+    let helm = Helm::find();
     let mut complaints = Vec::new();
     for case in include_str!("values.txt").split("\n\n").skip(1) {
         let is_expectation = |line: &&str| ["+ ", "~ ", "! "].iter().any(|it| line.starts_with(it));
@@ -55,7 +55,7 @@ fn values_lead_to_what_the_table_says() {
 
 #[test]
 fn each_unsupported_value_is_named_with_its_reason() {
-    let Some(helm) = Helm::find() else { return };
+    let helm = Helm::find();
     let table = files::read_to_string(chart().join("unsupported.yaml"));
     let table: Value = serde_yaml_ng::from_str(&table).expect("the text is YAML");
     for kind in ["refused", "ignored"] {
@@ -76,7 +76,7 @@ fn each_unsupported_value_is_named_with_its_reason() {
 
 #[test]
 fn an_upgrade_takes_the_consent_away_and_restarts_no_lone_member() {
-    let Some(helm) = Helm::find() else { return };
+    let helm = Helm::find();
     let pods = |values, flag| {
         let flags = ["--show-only=templates/statefulset.yaml", flag];
         let set = render(&helm, values, &flags).expect("helm renders the chart");
@@ -100,7 +100,7 @@ fn an_upgrade_takes_the_consent_away_and_restarts_no_lone_member() {
 
 #[test]
 fn the_notes_warn_of_an_open_peer_port_also_with_a_password() {
-    let Some(helm) = Helm::find() else { return };
+    let helm = Helm::find();
     for (peer, is_open) in [
         ("{secureTransport: false}", true),
         ("{secureTransport: true}", false),
@@ -116,7 +116,7 @@ fn the_notes_warn_of_an_open_peer_port_also_with_a_password() {
 
 #[test]
 fn the_preflight_needs_no_secret_and_names_a_bad_value() {
-    let Some(helm) = Helm::find() else { return };
+    let helm = Helm::find();
     let text = |value: &Value| value.as_str().expect("text").replace("$(MY_POD_NAME)", "etcd-0");
     let list = |value: &Value| value.as_sequence().expect("a list").clone();
     for (quota, is_valid) in [("4096", true), ("much", false)] {

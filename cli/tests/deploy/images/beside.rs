@@ -6,7 +6,7 @@ use keel_testing::assert_contains;
 use keel_testing::releases::newest;
 
 pub(crate) fn etcds_own_tools_say_the_same(engine: &Engine) {
-    let Some(programs) = newest() else { return };
+    let programs = newest();
     let folder = engine.folder("tools");
     for (program, name) in [(&programs.etcdctl, "etcdctl"), (&programs.etcdutl, "etcdutl")] {
         std::fs::copy(program, folder.join(name)).expect("etcd's tool can be copied");

@@ -1,7 +1,7 @@
 //! A container engine for the test, in a network namespace of its own: it publishes the guide's
 //! ports without a conflict with other programs on this machine.
 
-use keel_testing::{files, skipped};
+use keel_testing::{cannot_run, files};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -47,15 +47,8 @@ fn dist_argument() -> &'static str {
 }
 
 impl Engine {
-    /// Starts an engine, or reports why it cannot.
-    pub(crate) fn start() -> Option<Engine> {
-        match Engine::try_start() {
-            Ok(engine) => Some(engine),
-            Err(why) => {
-                skipped(format!("no container engine to run the images with: {why}"));
-                None
-            }
-        }
+    pub(crate) fn start() -> Engine {
+        Engine::try_start().unwrap_or_else(|why| cannot_run(format!("no container engine: {why}")))
     }
 
     fn try_start() -> Result<Engine, String> {

@@ -16,7 +16,7 @@ const TURNS: usize = 5;
 const READY: &str = "ready to serve client requests";
 
 pub(crate) fn print_size_and_time_to_ready(engine: &Engine) {
-    let Some(programs) = newest() else { return };
+    let programs = newest();
     let folder = engine.folder("etcds");
     std::fs::copy(&programs.etcd, folder.join("etcd")).expect("etcd can be copied");
     // Stripped like keel's binary, with the same libraries, certificates and users.

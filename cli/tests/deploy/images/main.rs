@@ -6,7 +6,7 @@
 //!
 //! It needs root, Debian's packages and some minutes for a release build, so it runs only on
 //! request: `KEEL_IMAGES=1 cargo test --test images`. Missing
-//! packages are installed; if that fails, the test reports that it was skipped, and why. With
+//! packages are installed. With
 //! `KEEL_IMAGES=twice` it also builds the programs a second time, from scratch, and compares them.
 
 mod bases;
@@ -19,16 +19,16 @@ mod refusals;
 mod twice;
 
 use engine::Engine;
-use keel_testing::skipped;
+use keel_testing::cannot_run;
 
 /// The name of a step, and its function.
 type Step = (&'static str, fn(&Engine));
 
 #[test]
 fn an_operator_gets_through_the_first_day() {
-    let Some(engine) = Engine::start() else { return };
+    let engine = Engine::start();
     if let Err(why) = bases::make(&engine) {
-        return skipped(format!("no base image can be made: {why}"));
+        cannot_run(format!("no base image can be made: {why}"));
     }
     for (target, image) in [("runtime", engine::RUNTIME), ("dev", engine::DEV)] {
         engine.build_ours(target, image, &[]);

@@ -9,7 +9,7 @@ const AGAIN: &str = "keel-test/again";
 
 pub(crate) fn a_second_build_gives_the_same_programs(engine: &Engine) {
     if std::env::var("KEEL_IMAGES").as_deref() != Ok(ASKED) {
-        return keel_testing::skipped(format!("KEEL_IMAGES is not `{ASKED}`"));
+        return println!("no second build is compared: KEEL_IMAGES is not `{ASKED}`");
     }
     // The first build is the one in the images, which the engine has kept.
     engine.build_ours("build", BUILT, &[]);

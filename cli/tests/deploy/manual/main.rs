@@ -1,13 +1,12 @@
 //! The manual against the product: its commands, its links, the alerts' runbooks and the dashboard.
 
+use keel_testing::cannot_run;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::prometheus::promtool;
-use keel_testing::skipped;
 use keel_testing::tool::ToolOutput;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a workspace above")
@@ -38,15 +37,17 @@ fn has_anchor(page: &str, anchor: &str) -> bool {
 #[test]
 fn the_tutorial_and_the_runbooks_work_as_printed() {
     let probe = "type curl jq nsenter openssl && ip link add type bridge && ip link add type veth";
-    let mut unshare = Command::new("unshare");
+    let mut unshare = keel_testing::command("unshare");
     unshare.args(["--map-root-user", "--net", "--mount-proc", "--pid", "--fork", "bash", "-c"]);
     unshare.arg(format!("PATH=$PATH:/usr/sbin; {probe}"));
     if !unshare.output().is_ok_and(|output| output.status.success()) {
-        skipped("the manual's commands need user namespaces, iproute2, curl, jq and openssl");
-        return;
+        cannot_run("the manual's commands need user namespaces, iproute2, curl, jq and openssl");
     }
     let programs = Path::new(env!("CARGO_BIN_EXE_etcd")).parent().expect("a folder");
-    ToolOutput::of(Command::new(root().join("cli/tests/deploy/manual/run.sh")).arg(programs)).ok();
+    ToolOutput::of(
+        keel_testing::command(root().join("cli/tests/deploy/manual/run.sh")).arg(programs),
+    )
+    .ok();
 }
 
 #[test]
@@ -78,7 +79,7 @@ fn each_alert_links_to_a_runbook_that_names_it() {
 
 #[test]
 fn prometheus_accepts_the_dashboards_queries_and_the_guides_rules() {
-    let Some(promtool) = promtool() else { return };
+    let promtool = promtool();
     let dir = temp_dir();
 
     let dashboard = read("deploy/grafana/keel.json").replace("$__rate_interval", "5m");
@@ -91,10 +92,15 @@ fn prometheus_accepts_the_dashboards_queries_and_the_guides_rules() {
 
     let guide = read("docs/guides/monitoring.md");
     let commands = guide.split("```").find_map(|block| block.strip_prefix("sh\n"));
-    ToolOutput::of(Command::new("cp").arg("-R").arg(root().join("deploy")).arg(dir.path())).ok();
-    ToolOutput::of(Command::new("sh").args(["-ec", commands.expect("a block")]).current_dir(&dir))
-        .ok();
+    ToolOutput::of(
+        keel_testing::command("cp").arg("-R").arg(root().join("deploy")).arg(dir.path()),
+    )
+    .ok();
+    ToolOutput::of(
+        keel_testing::command("sh").args(["-ec", commands.expect("a block")]).current_dir(&dir),
+    )
+    .ok();
 
     let check = ["check", "rules", "--lint=none", "dashboard.yml", "keel.rules.yml"];
-    ToolOutput::of(Command::new(promtool).args(check).current_dir(&dir)).ok();
+    ToolOutput::of(keel_testing::command(promtool).args(check).current_dir(&dir)).ok();
 }

@@ -65,7 +65,7 @@ either_way() {
   salvage
 }
 
-# Peers get TLS last, since unoptimised handshakes are slow.
+# Peers begin without TLS, since the guide ends with turning it on.
 changing_hosts() {
   page=guides/production-cluster hosts=(etcd-{0..6})
   create_hosts
@@ -73,7 +73,6 @@ changing_hosts() {
   run 'Write the unit'
   run 'With the autopilot'
   sed -i 's|peer-urls https:|peer-urls http:|g; s|PEERS=https:|PEERS=http:|' etcd.service env
-  printf '%s\n' ETCD_HEARTBEAT_INTERVAL=200 ETCD_TLS_MAX_VERSION=TLS1.2 >>env
   run Start
   eventually etcdctl put /app/greeting hello
   page=guides/changing-hosts
@@ -89,7 +88,6 @@ changing_hosts() {
   wipe etcd-4
   if ssh etcd-4 systemctl restart etcd; then fail "an empty member serves"; fi
   run 'Turn it on again'
-  echo ETCD_ELECTION_TIMEOUT=2000 >>env
   run 'Turn on peer TLS'
   [ "$(eventually etcdctl member list | grep --count 'https://etcd-[456].example.net:2380')" = 3 ] || fail "old URLs are listed"
   for host in $members; do eventually has_greeting "$host"; done
@@ -127,8 +125,7 @@ set_up() {
   run "$mode"
   # A story that sets a quota is about history that fills it.
   if [[ $* == *QUOTA* ]]; then sed -i 's/ --compact-at-quota//' etcd.service; fi
-  # Unoptimised members on a busy machine: fewer messages, longer timeouts and cheaper handshakes.
-  printf '%s\n' ETCD_HEARTBEAT_INTERVAL=400 ETCD_ELECTION_TIMEOUT=2000 ETCD_TLS_MAX_VERSION=TLS1.2 "${@:2}" >>env
+  printf '%s\n' "${@:2}" >>env
   run Start
   run 'Enable authentication'
   if ETCDCTL_CERT=app.crt ETCDCTL_KEY=app.key etcdctl get /other; then fail "app reads outside its prefix"; fi

@@ -8,7 +8,7 @@ use keel_testing::server::free_addr;
 use keel_testing::terminal::Terminal;
 use keel_testing::tool::etcdutl;
 use keel_testing::wait::such_that;
-use keel_testing::{block_on, files, in_parallel, runtimes};
+use keel_testing::{block_on, files, in_parallel};
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -319,9 +319,7 @@ fn an_old_consent_recovers_nothing_and_old_or_copied_volumes_are_put_aside() {
 /// The rings, and the sockets in them, must not outlive the program that is replaced.
 #[test]
 fn a_member_on_glommio_starts_again_in_its_process_and_tells_systemd() {
-    let Some(glommio) = runtimes().into_iter().find(|flag| flag.ends_with("glommio")) else {
-        return;
-    };
+    let glommio = "--runtime=glommio";
     block_on(async {
         let mut places = Places::new(3, 3);
         let socket = places.dir.path().join("notify");

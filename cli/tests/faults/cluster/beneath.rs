@@ -1,6 +1,6 @@
 //! A disk that lost data which the file system still has in memory.
 
-use keel_testing::calls::{put, range_request, retry};
+use keel_testing::calls::{ask, put, range_request};
 use keel_testing::disks::{FreezableDisk, freezable_disk};
 use keel_testing::server::{Server, alone};
 use keel_testing::tool::Tool;
@@ -17,7 +17,7 @@ const HEAD: &[u8] = b"lkb1";
 /// relied on it at its start would acknowledge it.
 #[test]
 fn what_only_the_page_cache_holds_is_no_part_of_the_log() {
-    let Some(disk) = freezable_disk() else { return };
+    let disk = freezable_disk();
     block_on(async {
         let dir = disk.path();
         let mut server = Server::launch(alone(&ours(), &dir, &[])).await;
@@ -29,7 +29,7 @@ fn what_only_the_page_cache_holds_is_no_part_of_the_log() {
         assert!(seen, "what is in the cache only is still seen");
         server.revive().await;
         let all = range_request("\0", "\0");
-        let range = retry(server.endpoint(), &all).await;
+        let range = ask(server.endpoint(), &all).await;
         let keys: Vec<&[u8]> = range.kvs.iter().map(|kv| &kv.key[..]).collect();
         assert_eq!(keys, [b"on-the-disk"], "it goes on from what is on the disk");
     });

@@ -1,6 +1,6 @@
 //! A member that stops during a compaction goes on with it when it starts again.
 
-use keel_testing::calls::{ask, hash_kv, put, retry};
+use keel_testing::calls::{ask, hash_kv, put};
 use keel_testing::cluster::with_cluster;
 use keel_wire::messages::pb::etcdserverpb as pb;
 
@@ -39,6 +39,6 @@ fn a_compaction_goes_on_after_a_restart_with_the_hash_of_the_others() {
         }
         let checked = r#""msg":"finished compaction hash check","number-of-hashes-checked":1"#;
         cluster.wait_for_log(checked).await;
-        assert_eq!(retry(cluster.addr(0), &pb::AlarmRequest::default()).await.alarms, []);
+        assert_eq!(ask(cluster.addr(0), &pb::AlarmRequest::default()).await.alarms, []);
     });
 }

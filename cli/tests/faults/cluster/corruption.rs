@@ -9,7 +9,7 @@ use keel_core::{Mark, NodeId, Planner, Term};
 use keel_host::disk::CommitMethod;
 use keel_storage::DataDir;
 use keel_storage::disk::{Disk, MapDisk};
-use keel_testing::calls::{put, put_request, retry, status};
+use keel_testing::calls::{UNTIL_CONNECTED, UNTIL_LISTENING, ask, put, put_request, retry, status};
 use keel_testing::cluster::{Cluster, with_cluster};
 use keel_testing::open_calls::channel;
 use keel_testing::server::{Launch, Server};
@@ -85,7 +85,7 @@ async fn write(dir: &Path, me: NodeId, term: u64, state: Restored) {
 }
 
 async fn alarms(addr: &str) -> Vec<pb::AlarmMember> {
-    retry(addr, &pb::AlarmRequest::default()).await.alarms
+    ask(addr, &pb::AlarmRequest::default()).await.alarms
 }
 
 /// The alarms, once there are any.
@@ -127,7 +127,7 @@ async fn make_different(
 async fn value_at(addr: &str) -> Option<Bytes> {
     let range =
         pb::RangeRequest { key: Bytes::from("/key"), serializable: true, ..Default::default() };
-    let found = retry(addr, &range).await;
+    let found = retry(addr, &range, UNTIL_LISTENING).await;
     found.kvs.first().map(|kv| kv.value.clone())
 }
 
@@ -172,8 +172,8 @@ fn a_member_that_holds_something_else_is_found_and_repairs_itself() {
             member_id: me.0,
             alarm: corrupt,
         };
-        retry(&leader, &disarm).await;
-        retry(&leader, &put).await;
+        ask(&leader, &disarm).await;
+        ask(&leader, &put).await;
         cluster.members.push(honest);
         cluster.wait_until_equal().await;
         tokio::time::sleep(Duration::from_secs(3)).await;
@@ -198,7 +198,7 @@ fn a_member_that_was_found_gives_nobody_its_state() {
         let leader = cluster.addrs()[0].clone();
         let (revision, physical) = (cluster.wait_until_equal().await, false);
         let request = pb::CompactionRequest { revision, physical };
-        retry(&leader, &request).await;
+        ask(&leader, &request).await;
         raised(&leader).await;
         let mut lost = cluster.members.pop().expect("two members");
         lost.lose_data();
@@ -260,7 +260,7 @@ fn a_member_that_lacks_a_member_says_so() {
         let (peer_ur_ls, leader) =
             (vec![String::from("http://127.0.0.1:1")], cluster.addrs()[0].clone());
         let add = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
-        retry(&leader, &add).await;
+        retry(&leader, &add, UNTIL_CONNECTED).await;
         let lose_learner = |state: &mut Restored| {
             state.cluster.members.retain(|_, member| !member.learner);
             state.config.learners.clear();

@@ -1,6 +1,6 @@
 //! Members that are not told of each other discover each other.
 
-use keel_testing::calls::{put_request, range_request, retry};
+use keel_testing::calls::{ask, put_request, range_request};
 use keel_testing::cluster::{Cluster, with_cluster};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::http::http_get;
@@ -25,7 +25,7 @@ const ASKING: &str = "mount --bind \"$0\" /etc/resolv.conf && exec \"$@\"";
 
 #[test]
 fn a_domain_names_who_begins_a_cluster_and_where_it_is_reached() {
-    let Some(net) = Net::enter(MEMBERS, 0) else { return };
+    let net = Net::enter(MEMBERS, 0);
     let dir = temp_dir();
     let (asked, knows_services) = name_server(dir.path());
     let asking = ["sh", "-c", ASKING, asked.to_str().expect("a plain path")];
@@ -52,7 +52,7 @@ fn a_domain_names_who_begins_a_cluster_and_where_it_is_reached() {
 
 #[test]
 fn the_autopilot_waits_for_srv_records_unless_a_quorum_may_depend_on_it() {
-    let Some(net) = Net::enter(MEMBERS, 0) else { return };
+    let net = Net::enter(MEMBERS, 0);
     let dir = temp_dir();
     let (asked, knows_services) = name_server(dir.path());
     knows_services.store(false, Relaxed);
@@ -92,7 +92,7 @@ fn members_find_each_other_in_a_cluster_that_runs() {
     with_cluster(1, &[], async |service| {
         let service = service.addr(0);
         let size = put_request("/_etcd/registry/new/_config/size", "3");
-        retry(service, &size).await;
+        ask(service, &size).await;
         let flags =
             [format!("--discovery-endpoints={service}"), String::from("--discovery-token=new")];
         let dir = temp_dir();
@@ -101,7 +101,7 @@ fn members_find_each_other_in_a_cluster_that_runs() {
         // A member that is stopped while it waits for the others ends, and keeps its place.
         let mut first = Server::spawn(plan.remove(0));
         let count = range_request("/_etcd/registry/new/members/", "/_etcd/registry/new/members0");
-        until("the first member registers", async || retry(service, &count).await.count == 1).await;
+        until("the first member registers", async || ask(service, &count).await.count == 1).await;
         first.terminate().await;
         assert_contains(&first.log(), "asked to stop");
         first.respawn();
@@ -113,7 +113,7 @@ fn members_find_each_other_in_a_cluster_that_runs() {
         let mut late = Server::spawn(late);
         late.ended().await;
         assert_contains(&late.log(), "discovery: cluster is full");
-        let all = retry(members[2].endpoint(), &pb::MemberListRequest::default()).await;
+        let all = ask(members[2].endpoint(), &pb::MemberListRequest::default()).await;
         assert_eq!(all.members.len(), MEMBERS);
     });
 }

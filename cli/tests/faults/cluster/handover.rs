@@ -1,6 +1,6 @@
 //! Leaders are restarted, as in an upgrade: clients that write at the other members do not notice.
 
-use keel_testing::calls::{call_within, put_request, range_request, retry};
+use keel_testing::calls::{ask, call_within, put_request, range_request};
 use keel_testing::cluster::{Cluster, with_cluster};
 use keel_testing::files::temp_dir;
 use keel_testing::wait::{TIMEOUT, until};
@@ -82,7 +82,7 @@ fn no_write_fails_at_the_members_that_stay_when_leaders_are_restarted() {
         cluster.wait_until_equal().await;
         // Each write was applied once.
         let keys = range_request(&name(0), &name(WRITERS));
-        let range = retry(cluster.addr(0), &keys).await;
+        let range = ask(cluster.addr(0), &keys).await;
         let versions: Vec<i64> = range.kvs.iter().map(|kv| kv.version).collect();
         assert_eq!(versions, *writers.answered.borrow());
     });

@@ -20,7 +20,7 @@ fn a_member_on_a_frozen_file_system_lives_and_names_the_disk() {
     const CAUSE: &str = "a write to the disk does not finish";
     // Dropped after the disk: a process cannot end while it waits for that.
     let mut members = Vec::new();
-    let Some(mut disk) = freezable_disk() else { return };
+    let mut disk = freezable_disk();
     block_on(async {
         for runtime in runtimes() {
             for rollback in ["--way-back=off", "--way-back=3.7"] {
@@ -63,7 +63,7 @@ fn a_member_with_room_is_unhealthy_but_ready_while_the_quorum_has_none() {
     block_on(async {
         let mut places = Places::new(3, 3);
         let disks = [1, 2].map(|nth| small_disk(&places.data(nth), 2 << 30));
-        let [Some(second), Some(third)] = &disks else { return };
+        let [second, third] = &disks;
         (places.launches[1].under, places.launches[2].under) = (second.enter(), third.enter());
         places.start_all().await;
 
@@ -88,7 +88,7 @@ fn a_member_with_room_is_unhealthy_but_ready_while_the_quorum_has_none() {
 
 #[test]
 fn etcdctl_and_the_proxy_leave_an_isolated_member() {
-    let Some(net) = Net::enter(3, 0) else { return };
+    let net = Net::enter(3, 0);
     block_on(async {
         let dir = temp_dir();
         let launch = |nth| net.launch(nth, &ours(), dir.path()).with_flags(&["--log-level=warn"]);

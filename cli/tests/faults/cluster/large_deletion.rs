@@ -2,7 +2,7 @@
 
 use crate::memory::{FLAGS, assert_within_budget};
 use bytes::Bytes;
-use keel_testing::calls::{KeyWatch, put_request, range_request, retry, txn_request};
+use keel_testing::calls::{KeyWatch, ask, put_request, range_request, txn_request};
 use keel_testing::cluster::with_cluster;
 use keel_wire::messages::pb::etcdserverpb as pb;
 
@@ -16,7 +16,7 @@ fn key(nth: usize) -> String {
 async fn fill(addr: &str) {
     for first in (0..KEYS).step_by(100) {
         let puts = (first..first + 100).map(|nth| put_request(&key(nth), ""));
-        retry(addr, &txn_request(puts.collect())).await;
+        ask(addr, &txn_request(puts.collect())).await;
     }
 }
 
@@ -33,8 +33,7 @@ fn a_deletion_stays_within_the_budget_reaches_a_watch_and_survives_a_kill() {
                 range_end: key(KEYS).into(),
                 prev_kv: false,
             };
-            // A repetition deletes nothing more.
-            retry(&addr, &all).await;
+            ask(&addr, &all).await;
             let events = watch.next_response().await.events;
             let deleted =
                 events.into_iter().filter_map(|it| it.kv).map(|it| (it.key, it.mod_revision));
@@ -44,7 +43,7 @@ fn a_deletion_stays_within_the_budget_reaches_a_watch_and_survives_a_kill() {
         cluster.members[0].kill();
         cluster.members[0].revive().await;
         let all = pb::RangeRequest { limit: 1, ..range_request(&key(0), &key(KEYS)) };
-        let left = retry(&addr, &all).await;
+        let left = ask(&addr, &all).await;
         assert_eq!(left.count, 0);
     });
 }

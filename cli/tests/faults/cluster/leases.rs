@@ -1,8 +1,8 @@
 //! Leases survive their leader, and so does their remaining time if lease checkpoints are enabled.
 
 use keel_http2::STREAM_WINDOW;
-use keel_testing::calls::{ask, put, retry};
-use keel_testing::cluster::{Cluster, STABLE_LEADER, with_cluster};
+use keel_testing::calls::{DURING_ELECTION, ask, put, retry};
+use keel_testing::cluster::{Cluster, with_cluster};
 use keel_testing::files::temp_dir;
 use keel_testing::open_calls::channel;
 use keel_testing::ours;
@@ -21,18 +21,17 @@ const SECOND: Duration = Duration::from_secs(1);
 /// This takes five minutes, until the first checkpoint. An election meanwhile starts them again.
 #[test]
 fn a_new_leader_counts_on_from_the_checkpoint_of_the_old_one() {
-    with_cluster(3, &["--feature-gates=LeaseCheckpoint=true", STABLE_LEADER], async |kept| {
+    with_cluster(3, &["--feature-gates=LeaseCheckpoint=true"], async |kept| {
         let dir = temp_dir();
-        let mut plain = Cluster::start(dir.path(), &vec![ours(); 3], &[STABLE_LEADER]).await;
+        let mut plain = Cluster::start(dir.path(), &vec![ours(); 3], &[]).await;
         for cluster in [&*kept, &plain] {
             let grant = pb::LeaseGrantRequest { ttl: 2 * INTERVAL, id: LEASE };
             let addr = cluster.addr(0);
-            retry(addr, &grant).await;
+            ask(addr, &grant).await;
         }
         let (with, without) = tokio::join!(after_the_leader(kept), after_the_leader(&mut plain));
-        // Each new leader adds an election timeout, 5 s, and on a busy machine there may have
-        // been several before the one that was killed.
-        let most = INTERVAL + 5 * 5;
+        // The new leader adds an election timeout, a second.
+        let most = INTERVAL + 5;
         assert!(with <= most, "{with} seconds are left");
         assert!(without > most, "{without} seconds are left where nothing was written down");
     });
@@ -44,7 +43,7 @@ fn a_keep_alive_outlives_a_leader_that_stands_still() {
         let frozen = cluster.leader().await;
         let follower = cluster.addrs()[(frozen + 1) % 3].clone();
         let grant = pb::LeaseGrantRequest { ttl: INTERVAL, id: LEASE };
-        retry(&follower, &grant).await;
+        ask(&follower, &grant).await;
         cluster.members[frozen].signal(Signal::STOP);
         let alive = ask(&follower, &pb::LeaseKeepAliveRequest { id: LEASE }).await;
         assert_eq!(alive.ttl, INTERVAL);
@@ -89,7 +88,7 @@ async fn after_the_leader(cluster: &mut Cluster) -> i64 {
 async fn left(addr: &str) -> i64 {
     let request = pb::LeaseTimeToLiveRequest { id: LEASE, keys: false };
     until("the lease has time left", async || {
-        such_that(retry(addr, &request).await.ttl, |ttl| *ttl > 0)
+        such_that(retry(addr, &request, DURING_ELECTION).await.ttl, |ttl| *ttl > 0)
     })
     .await
 }

@@ -1,7 +1,8 @@
 //! Members are killed, stop or lag, while clients continue.
 
 use keel_testing::calls::{
-    KeyWatch, call, put, put_request, range_request, retry, sized_put_request,
+    DURING_ELECTION, KeyWatch, ask, call, put_despite, put_request, range_request, retry,
+    sized_put_request,
 };
 use keel_testing::cluster::{Cluster, with_cluster};
 use keel_testing::disks::small_disk;
@@ -37,7 +38,7 @@ fn a_leader_that_dies_is_known_to_be_gone() {
         let dead = cluster.leader().await;
         cluster.members[dead].kill();
         let addr = cluster.addrs()[(dead + 1) % 3].clone();
-        put(&addr, "k", "v").await;
+        put_despite(DURING_ELECTION, &addr, "k", "v").await;
         cluster.members.remove(dead);
         cluster.wait_for_log("the leader's process is gone").await;
     });
@@ -68,14 +69,14 @@ fn a_member_that_lags_takes_the_state_while_writes_go_on() {
     let extra = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];
     with_cluster(3, &extra, async |cluster| {
         let last = cluster.members.len() - 1;
-        let lease = retry(cluster.addr(0), &pb::LeaseGrantRequest { ttl: 600, id: 77 }).await;
+        let lease = ask(cluster.addr(0), &pb::LeaseGrantRequest { ttl: 600, id: 77 }).await;
         cluster.members[last].kill();
         let mut others = cluster.addrs();
         others.truncate(last);
         let history = History::begin(others, CLIENTS);
         let leased = pb::PutRequest { lease: lease.id, ..put_request("/leased", "v") };
         let addr = cluster.addrs()[0].clone();
-        retry(&addr, &leased).await;
+        ask(&addr, &leased).await;
         history.wait_for_more(1000).await;
         cluster.members[last].revive().await;
         history.wait_for_more(200).await;
@@ -83,7 +84,7 @@ fn a_member_that_lags_takes_the_state_while_writes_go_on() {
         cluster.wait_until_equal().await;
         let addr = cluster.addr(last);
         let request = pb::LeaseTimeToLiveRequest { id: lease.id, keys: true };
-        let life = retry(addr, &request).await;
+        let life = ask(addr, &request).await;
         assert_eq!((life.granted_ttl, life.keys), (600, vec!["/leased".into()]));
         // The snapshot that it received is on its disk: it survives a restart.
         cluster.members[last].kill();
@@ -119,25 +120,25 @@ fn a_large_state_is_sent_and_taken_in_piece_by_piece() {
 fn leases_live_and_end_whoever_is_asked_and_whoever_leads() {
     with_cluster(3, &[], async |cluster| {
         let addrs = cluster.addrs();
-        for (id, ttl) in [(1, 10), (2, 60)] {
+        for (id, ttl) in [(1, 3), (2, 60)] {
             let grant = pb::LeaseGrantRequest { ttl, id };
-            retry(&addrs[0], &grant).await;
+            ask(&addrs[0], &grant).await;
             let put = pb::PutRequest { lease: id, ..put_request(&format!("/l/{id}"), "v") };
-            retry(&addrs[1], &put).await;
+            ask(&addrs[1], &put).await;
         }
         for addr in &addrs {
             let request = pb::LeaseKeepAliveRequest { id: 2 };
-            let alive = retry(addr, &request).await;
+            let alive = ask(addr, &request).await;
             assert_eq!((alive.id, alive.ttl), (2, 60), "at {addr}");
             let request = pb::LeaseTimeToLiveRequest { id: 2, keys: true };
-            let life = retry(addr, &request).await;
+            let life = ask(addr, &request).await;
             assert_eq!((life.granted_ttl, life.keys), (60, vec!["/l/2".into()]), "at {addr}");
         }
         let dead = cluster.leader().await;
         cluster.members[dead].kill();
         let alive = addrs[(dead + 1) % addrs.len()].clone();
         until("the short lease ends", async || {
-            let range = retry(&alive, &range_request("/l/", "/l0")).await;
+            let range = retry(&alive, &range_request("/l/", "/l0"), DURING_ELECTION).await;
             let keys: Vec<&[u8]> = range.kvs.iter().map(|kv| &kv.key[..]).collect();
             let has_ended = keys == [b"/l/2"];
             assert!(has_ended || keys == [b"/l/1", b"/l/2"], "the long lease must live: {range:?}");
@@ -214,7 +215,7 @@ fn members_are_restarted_one_by_one_while_clients_write() {
 #[test]
 fn a_member_whose_disk_is_full_leaves_the_others_alone() {
     let dir = temp_dir();
-    let Some(small) = small_disk(&dir.path().join("m3/data"), 200 << 20) else { return };
+    let small = small_disk(&dir.path().join("m3/data"), 200 << 20);
     block_on(async {
         let mut launches = Cluster::plan(dir.path(), &vec![ours(); 3], &[]);
         launches[2].under = small.enter();
@@ -228,7 +229,7 @@ fn a_member_whose_disk_is_full_leaves_the_others_alone() {
             }
             assert!(nth < 2000, "a disk of 200 MB holds 1 GB");
             let put = sized_put_request(&format!("/large/{nth}"), 512 * 1024);
-            retry(&others[nth % 2], &put).await;
+            ask(&others[nth % 2], &put).await;
         }
         history.wait_for_more(100).await;
         small.resize(Some(2 << 30)).expect("the disk can grow");

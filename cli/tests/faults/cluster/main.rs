@@ -27,3 +27,4 @@ mod source_address;
 mod space;
 mod stop;
 mod tls;
+mod upgrade;

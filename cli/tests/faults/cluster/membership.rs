@@ -2,8 +2,8 @@
 
 use keel_core::NodeId;
 use keel_core::members::Member;
-use keel_testing::calls::{call, get, put, retry, status};
-use keel_testing::cluster::{CONNECTED, JoinAs, STABLE_LEADER, with_cluster};
+use keel_testing::calls::{UNTIL_CONNECTED, ask, call, get, put, retry, status};
+use keel_testing::cluster::{CONNECTED, JoinAs, with_cluster};
 use keel_testing::history::History;
 use keel_testing::open_calls::channel;
 use keel_testing::server::{Launch, Server, free_addr};
@@ -56,7 +56,7 @@ fn a_member_whose_disk_is_lost_is_refused_until_it_is_added_anew() {
             assert!(error.contains("has already been bootstrapped"), "{state}: {error}");
         }
         let addr = cluster.addrs()[0].clone();
-        retry(&addr, &pb::MemberRemoveRequest { id }).await;
+        retry(&addr, &pb::MemberRemoveRequest { id }, UNTIL_CONNECTED).await;
         history.wait_for_more(100).await;
         history.let_pass(CONNECTED).await;
         cluster.add_member(&ours(), JoinAs::Learner).await;
@@ -70,8 +70,7 @@ fn a_member_whose_disk_is_lost_is_refused_until_it_is_added_anew() {
 /// From a backup, or after a disk lost writes.
 #[test]
 fn a_member_with_an_old_copy_of_its_data_ends_and_says_so() {
-    // Only a leader that stays remembers what the member has acknowledged.
-    with_cluster(3, &[STABLE_LEADER], async |cluster| {
+    with_cluster(3, &[], async |cluster| {
         let mut member = cluster.members.pop().expect("three members");
         member.stop();
         let data = member.data_dir();
@@ -79,6 +78,7 @@ fn a_member_with_an_old_copy_of_its_data_ends_and_says_so() {
         files::copy_dir(&data, &copy);
         member.revive().await;
         cluster.members.push(member);
+        // Only a leader that stays remembers what the member has acknowledged.
         cluster.move_leader(0).await;
         let addr = cluster.addrs()[0].clone();
         for value in ["a", "b", "c"] {
@@ -110,7 +110,7 @@ fn a_member_moves_to_another_peer_url_and_its_peers_follow() {
             assert_eq!(why.message(), "etcdserver: given member URLs are invalid");
         }
         let update = pb::MemberUpdateRequest { id, peer_ur_ls: vec![format!("http://{new}")] };
-        retry(cluster.addr(0), &update).await;
+        ask(cluster.addr(0), &update).await;
         history.wait_for_more(50).await;
 
         moving.stop();
@@ -143,7 +143,7 @@ fn a_member_whose_majority_is_lost_for_ever_goes_on_alone() {
         let last = &mut cluster.members[0];
         last.launch.add_flags(&["--force-new-cluster"]);
         last.revive().await;
-        let list = retry(&addr, &pb::MemberListRequest::default()).await;
+        let list = ask(&addr, &pb::MemberListRequest::default()).await;
         assert_eq!(list.members.len(), 1, "{list:?}");
         // The flag is needed once: afterwards the member starts as a cluster of one, and can grow
         // again.
@@ -268,7 +268,7 @@ fn who_comes_back_and_does_not_belong_any_more_is_told_so_in_a_line() {
         assert_eq!(refused(fewer), validated);
 
         let remove = pb::MemberRemoveRequest { id: member_id };
-        retry(cluster.addr(0), &remove).await;
+        retry(cluster.addr(0), &remove, UNTIL_CONNECTED).await;
         // It was down during its removal, so the others have to tell it.
         files::remove_dir_all(&data);
         files::rename(&aside, &data);

@@ -1,6 +1,6 @@
 //! Clients write many times what the members may hold, and every member's heap stays within its budget.
 
-use keel_testing::calls::{call, retry, sized_put_request};
+use keel_testing::calls::{ask, call, sized_put_request};
 use keel_testing::cluster::{Cluster, with_cluster};
 use keel_testing::server::{Server, Signal};
 use keel_testing::wait::POLL_INTERVAL;
@@ -41,7 +41,7 @@ pub(crate) async fn assert_within_budget(
 /// Puts 25 MB in values of this size.
 async fn fill(addr: &str, writer: usize, bytes: usize) {
     for nth in 0..25_000_000 / bytes {
-        retry(addr, &sized_put_request(&format!("/{writer}/{nth}"), bytes)).await;
+        ask(addr, &sized_put_request(&format!("/{writer}/{nth}"), bytes)).await;
     }
 }
 
@@ -72,7 +72,7 @@ fn a_follower_that_reads_nothing_does_not_fill_its_leader() {
 fn small_puts_that_copy_a_large_value_wait_for_checkpoints() {
     with_cluster(3, &FLAGS, async |cluster| {
         let addr = cluster.members[0].endpoint();
-        retry(addr, &sized_put_request("/large", 100_000)).await;
+        ask(addr, &sized_put_request("/large", 100_000)).await;
         let keep = pb::PutRequest { ignore_value: true, ..sized_put_request("/large", 0) };
         let copies = async |_| {
             for _ in 0..15 {

@@ -10,7 +10,6 @@ use keel_testing::wait::until_blocking;
 use keel_testing::{ours, program, runtimes};
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
-use std::process::Command;
 use std::sync::mpsc;
 use std::thread;
 use tempfile::TempDir;
@@ -28,8 +27,8 @@ struct Machine {
 }
 
 impl Machine {
-    fn with_hosts(hosts: &str) -> Option<Machine> {
-        let net = Net::enter(1, 0)?;
+    fn with_hosts(hosts: &str) -> Machine {
+        let net = Net::enter(1, 0);
         let dir = temp_dir();
         // A silent name server takes far longer than any test waits.
         let resolver = "nameserver 127.0.0.1\nsearch a b c\noptions timeout:30 attempts:5\n";
@@ -38,7 +37,7 @@ impl Machine {
         {
             files::write(dir.path().join(file), text);
         }
-        Some(Machine { dir, _net: net })
+        Machine { dir, _net: net }
     }
 
     fn wrapper(&self) -> Vec<String> {
@@ -78,7 +77,7 @@ impl Machine {
 
     fn run(&self, name: &str, variables: &[(&str, &str)], words: &[&str]) -> RunningTool {
         let wrapper = self.wrapper();
-        let mut command = Command::new(&wrapper[0]);
+        let mut command = keel_testing::command(&wrapper[0]);
         command.args(&wrapper[1..]).arg(program(name)).args(words).current_dir(self.dir.path());
         for inherited in ["HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"] {
             command.env_remove(inherited);
@@ -96,7 +95,7 @@ impl Machine {
 
 #[test]
 fn a_silent_address_does_not_hide_the_next_line_of_the_hosts_file() {
-    let Some(machine) = Machine::with_hosts("127.0.0.2 a.test\n127.0.0.1 a.test\n") else { return };
+    let machine = Machine::with_hosts("127.0.0.2 a.test\n127.0.0.1 a.test\n");
     // The kernel ignores whoever dials a listener with a full backlog.
     let _silent = [2370, 2380, 2381].map(|port| {
         let listener = TcpListener::bind(("127.0.0.2", port)).expect("the port is free");
@@ -114,7 +113,7 @@ fn a_silent_address_does_not_hide_the_next_line_of_the_hosts_file() {
 
 #[test]
 fn a_wildcard_certificate_may_match_any_name_of_a_peers_address() {
-    let Some(machine) = Machine::with_hosts("127.0.0.1 a a.peers.test\n") else { return };
+    let machine = Machine::with_hosts("127.0.0.1 a a.peers.test\n");
     // Nobody waits for the lookup of the certificate's other name.
     let _silent = UdpSocket::bind("127.0.0.1:53").expect("the port is free");
     let authority = Authority::new(machine.dir.path(), "ca");
@@ -126,7 +125,7 @@ fn a_wildcard_certificate_may_match_any_name_of_a_peers_address() {
 #[test]
 fn autopilot_members_that_call_from_another_address_become_idle() {
     // Their calls come from 127.0.0.1, where none listens.
-    let Some(machine) = Machine::with_hosts("127.0.0.2 a.test\n") else { return };
+    let machine = Machine::with_hosts("127.0.0.2 a.test\n");
     let mut members = [0, 1].map(|nth| {
         let flags = [
             format!("--listen-peer-urls=http://127.0.0.2:238{nth}"),
@@ -152,7 +151,7 @@ fn autopilot_members_that_call_from_another_address_become_idle() {
 
 #[test]
 fn a_silent_name_server_delays_no_exit() {
-    let Some(machine) = Machine::with_hosts("") else { return };
+    let machine = Machine::with_hosts("");
     let silent = UdpSocket::bind("127.0.0.1:53").expect("the port is free");
     silent.set_nonblocking(true).expect("the socket is open");
     let has_question = || silent.recv(&mut [0; 512]).is_ok();
@@ -169,7 +168,7 @@ fn a_silent_name_server_delays_no_exit() {
 
 #[test]
 fn a_refused_search_domain_does_not_hide_the_next_one() {
-    let Some(machine) = Machine::with_hosts("") else { return };
+    let machine = Machine::with_hosts("");
     let mut member = machine.member(0, "m0=http://127.0.0.1:2380", &[]);
     member.ready_blocking();
     name_server(b"\x06member\x01b\0");
@@ -207,7 +206,7 @@ fn name_server(name: &'static [u8]) {
 
 #[test]
 fn clients_use_https_proxy_unless_no_proxy_names_the_server() {
-    let Some(machine) = Machine::with_hosts("127.0.0.1 near.test\n") else { return };
+    let machine = Machine::with_hosts("127.0.0.1 near.test\n");
     let mut member = machine.member(0, "m0=http://127.0.0.1:2380", &[]);
     member.ready_blocking();
     let requests = http_proxy("127.0.0.1:3128", "127.0.0.1:2370");

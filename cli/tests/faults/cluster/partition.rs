@@ -1,6 +1,6 @@
 //! Packets are lost beneath the kernel's TCP, which the relay of the scenarios in `cli/tests/faults/real` only models.
 
-use keel_testing::calls::{CALL_TIMEOUT, put, watch_request};
+use keel_testing::calls::{CALL_TIMEOUT, DURING_ELECTION, put_despite, watch_request};
 use keel_testing::cluster::Cluster;
 use keel_testing::files::temp_dir;
 use keel_testing::history::History;
@@ -19,7 +19,7 @@ const SEED: u64 = 7;
 
 /// Runs a test on three members in a network of their own.
 fn with_net<F: AsyncFnOnce(&Net, &mut Cluster)>(flags: &[&str], test: F) {
-    let Some(net) = Net::enter(3, SEED) else { return };
+    let net = Net::enter(3, SEED);
     block_on(async {
         let dir = temp_dir();
         let launches = (0..3)
@@ -104,7 +104,7 @@ fn streams_that_want_a_leader_end_where_there_is_none() {
         }
         // A watch that does not require a leader continues.
         let addr = cluster.addrs()[alone].clone();
-        put(&addr, "k", "v").await;
+        put_despite(DURING_ELECTION, &addr, "k", "v").await;
         let response = tokio::time::timeout(TIMEOUT, streams[1].message()).await;
         let response = response.expect("it is told in time").expect("the watch lives");
         assert_eq!(response.expect("it goes on").events.len(), 1);

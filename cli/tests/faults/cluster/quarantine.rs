@@ -244,7 +244,7 @@ fn a_recovery_takes_a_waiting_members_copy_if_that_is_newer_than_the_survivor() 
 #[test]
 fn a_member_without_room_for_its_state_waits_and_takes_commands() {
     let mut places = Places::new(1, 1);
-    let Some(disk) = small_disk(&places.data(0), 1 << 20) else { return };
+    let disk = small_disk(&places.data(0), 1 << 20);
     places.launches[0].under = disk.enter();
     places.add_flags(&["--autopilot-found-alone"]);
     block_on(async {

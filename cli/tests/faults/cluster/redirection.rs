@@ -132,9 +132,9 @@ fn like_go<T>(message: T, requires_leader: bool) -> Request<T> {
 
 async fn assert_serves_what_needs_no_quorum(member: &Server) {
     member.wait_for_page("/livez", "200 OK").await;
-    assert_contains(&member.ctl().retry("get key --consistency=s"), "before");
-    member.ctl().retry("endpoint status");
-    member.ctl().retry("snapshot save copy.db");
+    assert_contains(&member.ctl().ok("get key --consistency=s"), "before");
+    member.ctl().ok("endpoint status");
+    member.ctl().ok("snapshot save copy.db");
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn an_idle_watch_whose_start_is_compacted_learns_where_to_resume() {
     with_member("--disconnect-clients", async |member, peers| {
         let watch = json_watch(member, false);
         put(member.endpoint(), "key", "after").await;
-        member.ctl().retry("compact 3");
+        member.ctl().ok("compact 3");
         isolate(member, peers).await;
         let lines = std::io::read_to_string(watch).expect("the watch ends");
         assert_eq!(lines.matches("result").count(), 2, "{lines}");

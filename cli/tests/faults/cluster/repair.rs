@@ -1,7 +1,7 @@
 //! A member whose disk is damaged takes its state from the others, if a flag allows it.
 
 use keel_load::cluster::set_initial_cluster;
-use keel_testing::calls::{call, get_request, put, retry};
+use keel_testing::calls::{DURING_ELECTION, ask, call, get_request, put_despite};
 use keel_testing::cluster::{Cluster, mix_runtimes, with_cluster};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::history::History;
@@ -153,10 +153,10 @@ fn one_peer_url_is_enough_and_no_clients_rights_are_needed() {
     with_cluster(3, &EXTRA, async |cluster| {
         let (addr, root) = (cluster.addrs()[0].clone(), || String::from("root"));
         let user = pb::AuthUserAddRequest { name: root(), password: root(), ..Default::default() };
-        retry(&addr, &user).await;
+        ask(&addr, &user).await;
         let grant = pb::AuthUserGrantRoleRequest { user: root(), role: root() };
-        retry(&addr, &grant).await;
-        retry(&addr, &pb::AuthEnableRequest {}).await;
+        ask(&addr, &grant).await;
+        ask(&addr, &pb::AuthEnableRequest {}).await;
         let mut lost = cluster.members.pop().expect("three members");
         lost.kill();
         let mut launch = lost.launch.clone();
@@ -166,7 +166,7 @@ fn one_peer_url_is_enough_and_no_clients_rights_are_needed() {
         launch.extra.extend([String::from("--self-repair"), from]);
         let repaired = Server::launch(launch).await;
         let login = pb::AuthenticateRequest { name: root(), password: root() };
-        let known = retry(repaired.endpoint(), &login).await;
+        let known = ask(repaired.endpoint(), &login).await;
         assert!(!known.token.is_empty(), "it has the users");
     });
 }
@@ -181,7 +181,7 @@ fn a_member_without_its_directory_founds_no_cluster_with_one_that_lags() {
     with_cluster(3, &REPAIRING, async |cluster| {
         let [holder, lost, lagging] = &mut cluster.members[..] else { panic!("three members") };
         lagging.kill();
-        put(holder.endpoint(), "acknowledged", "yes").await;
+        put_despite(DURING_ELECTION, holder.endpoint(), "acknowledged", "yes").await;
         holder.kill();
         lost.lose_data();
         lost.respawn();
@@ -192,7 +192,7 @@ fn a_member_without_its_directory_founds_no_cluster_with_one_that_lags() {
         holder.revive().await;
         lost.ready().await;
         let range = get_request("acknowledged");
-        let found = retry(lost.endpoint(), &range).await;
+        let found = ask(lost.endpoint(), &range).await;
         assert_eq!(found.count, 1);
         cluster.wait_until_equal().await;
     });

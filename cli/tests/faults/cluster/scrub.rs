@@ -80,6 +80,7 @@ fn a_damaged_leader_sends_no_snapshot_and_repairs_itself() {
         put(healthy.endpoint(), "meanwhile", "written").await;
         let quarantine = damaged.launch.dir.join("data/member.damaged-1");
         until("it is repaired", async || quarantine.exists()).await;
+        damaged.ready().await;
         assert_has_value(damaged).await;
         cluster.wait_until_equal().await;
     });
@@ -147,11 +148,11 @@ fn the_scrub_finds_a_damaged_key_and_a_lone_member_keeps_the_others() {
 #[test]
 fn a_full_disk_deletes_no_files_of_etcd_while_the_state_is_damaged() {
     let dir = temp_dir();
-    let Some(disk) = small_disk(&dir.path().join("data"), 128 << 20) else { return };
+    let disk = small_disk(&dir.path().join("data"), 128 << 20);
     let mut launch = alone(&ours(), dir.path(), &FLAGS).with_flags(&["--way-back=3.7"]);
     launch.under = disk.enter();
     block_on(async {
-        let mut member = Server::spawn(launch);
+        let mut member = Server::launch(launch).await;
         let data = disk.path_from_outside();
         fill_in(&member, &data).await;
         member.wait_for_page("/metrics", "\nkeel_rollback_database_lag_seconds 0\n").await;

@@ -1,7 +1,7 @@
 //! The device beneath a follower's file system hangs, which does not delay the others.
 
-use keel_testing::calls::{ask, sized_put_request, status};
-use keel_testing::cluster::{Cluster, STABLE_LEADER};
+use keel_testing::calls::{call, sized_put_request, status};
+use keel_testing::cluster::Cluster;
 use keel_testing::disks::{DiskLayer, FreezableDisk, freezable_disk};
 use keel_testing::files::temp_dir;
 use keel_testing::history::History;
@@ -14,10 +14,10 @@ const SLOW: usize = 0;
 
 /// Runs a test against three members, one of them on a disk that can be frozen.
 fn with_slow_member(test: impl AsyncFnOnce(&Cluster, FreezableDisk)) {
-    let Some(disk) = freezable_disk() else { return };
+    let disk = freezable_disk();
     block_on(async {
         let dir = temp_dir();
-        let mut launches = Cluster::plan(dir.path(), &vec![ours(); 3], &[STABLE_LEADER]);
+        let mut launches = Cluster::plan(dir.path(), &vec![ours(); 3], &[]);
         launches[SLOW].dir = disk.path();
         test(&Cluster::launch(dir.path(), launches).await, disk).await;
     });
@@ -38,7 +38,7 @@ fn a_follower_whose_disk_stands_still_costs_no_write_and_no_election() {
         // More than can be in flight to one follower.
         for nth in 0..100 {
             let put = sized_put_request(&format!("/large/{}", nth % 10), 256 * 1024);
-            ask(&addrs[1 + nth % 2], &put).await;
+            call(&addrs[1 + nth % 2], &put).await.expect("each is answered within its timeout");
         }
         let after = status(&addrs[1]).await;
         assert_eq!((after.leader, after.raft_term), (before.leader, before.raft_term));

@@ -13,7 +13,7 @@ const CONNECTIONS: usize = 4;
 
 #[test]
 fn a_gate_makes_it_the_advertised_one() {
-    let Some(net) = Net::enter(0, 0) else { return };
+    let net = Net::enter(0, 0);
     // The peer is on the same machine, so the kernel would choose the peer's own address.
     let (usual, advertised) = (address(0), address(1));
     Tool::new("ip").ok(&format!("addr add {advertised} dev lo"));

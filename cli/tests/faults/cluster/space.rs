@@ -1,6 +1,8 @@
 //! A store that has reached its quota, and recovers.
 
-use keel_testing::calls::{ask, call_within, retry, sized_put_request, status};
+use keel_testing::calls::{
+    UNTIL_CONNECTED, UNTIL_LISTENING, ask, call_within, retry, sized_put_request, status,
+};
 use keel_testing::cluster::{Cluster, with_cluster};
 use keel_testing::in_parallel;
 use keel_testing::server::Server;
@@ -49,9 +51,9 @@ fn a_learner_defragments() {
     with_cluster(1, &[], async |cluster| {
         let launch = cluster.newcomer(&keel_testing::ours());
         let add = pb::MemberAddRequest { peer_ur_ls: vec![launch.peer_url()], is_learner: true };
-        retry(cluster.addr(0), &add).await;
+        retry(cluster.addr(0), &add, UNTIL_CONNECTED).await;
         let learner = Server::spawn(launch);
-        retry(learner.endpoint(), &pb::DefragmentRequest {}).await;
+        retry(learner.endpoint(), &pb::DefragmentRequest {}, UNTIL_LISTENING).await;
     });
 }
 
@@ -72,7 +74,7 @@ async fn make_room(cluster: &Cluster) {
 async fn alarms(addr: &str, action: AlarmAction, member_id: u64) -> Vec<pb::AlarmMember> {
     let (action, alarm) = (action.into(), pb::AlarmType::Nospace.into());
     let request = pb::AlarmRequest { action, member_id, alarm };
-    let answer = retry(addr, &request).await;
+    let answer = ask(addr, &request).await;
     answer.alarms
 }
 

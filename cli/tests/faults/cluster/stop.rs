@@ -1,7 +1,7 @@
 //! A member that stops ends its clients' calls so that they switch to another member, and removes
 //! the keys that waiting calls have written.
 
-use keel_testing::calls::retry;
+use keel_testing::calls::ask;
 use keel_testing::cluster::{CONNECTED, with_cluster};
 use keel_testing::files::temp_dir;
 use keel_testing::open_calls::{channel, hold, keys, open_streams, wait_for_keys, waiting_calls};
@@ -84,7 +84,7 @@ fn open_calls_end_as_unavailable_and_leave_no_key_when_a_member_stops() {
         server.stop();
         server.revive().await;
         assert_eq!(keys(server.endpoint()).await, holders);
-        let leases = retry(server.endpoint(), &pb::LeaseLeasesRequest::default()).await;
+        let leases = ask(server.endpoint(), &pb::LeaseLeasesRequest::default()).await;
         assert_eq!(leases.leases.len(), 5, "only those that clients had granted");
     });
 }

@@ -2,7 +2,7 @@
 
 use crate::sandbox::Sandbox;
 use keel_testing::wait::{such_that, until_blocking};
-use keel_testing::{in_parallel, skipped};
+use keel_testing::{assert_contains, in_parallel};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
@@ -10,16 +10,13 @@ use std::process::{Command, Stdio};
 
 #[test]
 fn the_example_fails_without_its_fencing_check() {
-    if Command::new("python3").arg("--version").output().is_err() {
-        return skipped("there is no python3");
-    }
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../sim/examples/lock.py");
     let cases = [(None, 1, "two workers wrote at once"), (Some("--fenced"), 0, "are in order")];
     in_parallel(&cases, |(flag, code, message)| {
         let sandbox = Sandbox::new(include_str!("../../../../sim/examples/lock.txt"));
         let mut exec = sandbox.command("exec");
         let output = sandbox.run(exec.args(["--", "python3", example]).args(flag), *code);
-        assert!(output.as_ref().is_some_and(|it| it.contains(message)), "{output:?}");
+        assert_contains(&output, message);
     });
 }
 
@@ -59,15 +56,11 @@ fn interrupt(faults: &str, command: fn(&Sandbox, &str) -> Command) {
         let mut child = exec.spawn().expect("the program can be started");
         let events = BufReader::new(child.stderr.take().expect("the output is piped"));
         let is_faulty = events.lines().map_while(Result::ok).any(|line| line.ends_with("heal"));
-        if is_faulty {
-            assert!(sandbox.leftovers().len() > 4, "the members and their files are seen");
-            // A terminal sends Ctrl+C to the whole group.
-            kill_process_group(Pid::from_child(&child), *signal).expect("it runs");
-        }
+        assert!(is_faulty, "the faults do not begin: {}", sandbox.run(&mut exec, 2));
+        assert!(sandbox.leftovers().len() > 4, "the members and their files are seen");
+        // A terminal sends Ctrl+C to the whole group.
+        kill_process_group(Pid::from_child(&child), *signal).expect("it runs");
         let status = child.wait().expect("it was started");
-        if !is_faulty && sandbox.run(&mut exec, 2).is_none() {
-            return;
-        }
         assert_eq!(status.code(), *code);
         if code.is_none() {
             until_blocking("no process or file is left", || {

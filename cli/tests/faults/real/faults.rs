@@ -3,7 +3,7 @@
 use crate::sandbox::Sandbox;
 use crate::servers::glommio_if_available;
 use keel_testing::disks::small_disk;
-use keel_testing::in_parallel;
+use keel_testing::{assert_contains, in_parallel};
 
 /// Two members need each other, so no write may succeed under the action. A slow machine only widens the gap.
 fn outage(action: &str) -> Sandbox {
@@ -56,9 +56,7 @@ fn a_stalled_disk_stops_writes_until_it_is_thawed() {
 #[test]
 fn faults_reach_etcd() {
     in_parallel(&["cut n1 from n2", "hang-disk all"], |action| {
-        if let Some(sandbox) = outage(action).with_etcd() {
-            sandbox.passes_on("./upstream");
-        }
+        outage(action).with_etcd().passes_on("./upstream");
     });
 }
 
@@ -79,10 +77,10 @@ fn a_full_temporary_directory_is_not_blamed_on_the_server() {
     let sandbox = Sandbox::new("members 1\nvalue-size 100KiB\nrun 1m");
     // Too small to begin with, and too small later.
     for bytes in [4096, 70 << 20] {
-        let Some(volume) = small_disk(&sandbox.path("tmp"), bytes) else { return };
+        let volume = small_disk(&sandbox.path("tmp"), bytes);
         let mut real = sandbox.command("real");
         let output = sandbox.run(real.env("TMPDIR", volume.path_from_outside()), 2);
-        assert!(output.as_ref().is_some_and(|it| it.contains("or set TMPDIR")), "{output:?}");
+        assert_contains(&output, "or set TMPDIR");
     }
 }
 
@@ -90,7 +88,7 @@ fn a_full_temporary_directory_is_not_blamed_on_the_server() {
 fn lost_writes_fail_the_run() {
     let sandbox =
         Sandbox::new("members 1\nwatchers 0\nreads 0%\nleases 0%\nrun 5s\nat 5s wipe-disk n1");
-    let output = sandbox.run(&mut sandbox.unprivileged("real"), 1).expect("any machine can do it");
+    let output = sandbox.run(&mut sandbox.unprivileged("real"), 1);
     assert!(output.contains("FAILED") && output.contains("keel: linearizable: "), "{output}");
 }
 
@@ -98,7 +96,5 @@ fn lost_writes_fail_the_run() {
 fn a_graceful_stop_is_no_crash() {
     let scenario = "think 100ms\nrun 6s\nat 0s stop leader\nat 5s start all";
     Sandbox::new(scenario).passes_on("keel");
-    if let Some(sandbox) = Sandbox::new(scenario).with_etcd() {
-        sandbox.passes_on("./upstream");
-    }
+    Sandbox::new(scenario).with_etcd().passes_on("./upstream");
 }

@@ -2,7 +2,7 @@
 
 use keel_testing::files::{self, temp_dir};
 use keel_testing::tool::{Tool, ToolOutput};
-use keel_testing::{ours, releases, skipped};
+use keel_testing::{ours, releases};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
@@ -29,10 +29,10 @@ impl Sandbox {
         sandbox
     }
 
-    /// Adds a real etcd as `./upstream`; `None` if there is none.
-    pub(crate) fn with_etcd(self) -> Option<Sandbox> {
-        self.install(&releases::newest()?.etcd, "upstream");
-        Some(self)
+    /// Adds a real etcd as `./upstream`.
+    pub(crate) fn with_etcd(self) -> Sandbox {
+        self.install(&releases::newest().etcd, "upstream");
+        self
     }
 
     fn install(&self, program: &Path, name: &str) {
@@ -48,7 +48,7 @@ impl Sandbox {
 
     /// A command of `keel-sim` for the scenario, by the user whose Go and Python the tests have.
     pub(crate) fn command(&self, verb: &str) -> Command {
-        let mut command = Command::new(self.path("keel-sim"));
+        let mut command = keel_testing::command(self.path("keel-sim"));
         command.args([verb, "scenario.txt"]).stdin(Stdio::null());
         command.current_dir(&self.0).env("TMPDIR", self.path("tmp"));
         command
@@ -63,22 +63,18 @@ impl Sandbox {
     }
 
     /// Runs the scenario, which has to meet its expectations. Returns the table and the events.
-    pub(crate) fn passes_on(&self, server: &str) -> Option<String> {
+    pub(crate) fn passes_on(&self, server: &str) -> String {
         self.run(self.unprivileged("real").args(["--verbose", "--server", server]), 0)
     }
 
-    /// Checks the exit code, and that nothing is left. Returns all output; `None` after a skip.
-    pub(crate) fn run(&self, command: &mut Command, code: i32) -> Option<String> {
+    /// Checks the exit code, and that nothing is left. Returns all output.
+    pub(crate) fn run(&self, command: &mut Command, code: i32) -> String {
         let output = ToolOutput::of(command);
         let text = output.printed();
-        if text.contains("not supported on this machine") || text.contains("cannot run go:") {
-            skipped(text.trim());
-            return None;
-        }
         let scenario = files::read_to_string(self.path("scenario.txt"));
         assert_eq!(output.status.code(), Some(code), "{scenario}\n{text}");
         assert_eq!(self.leftovers(), [""; 0], "{scenario}\n{text}");
-        Some(text)
+        text
     }
 
     /// The temporary files, and the processes that were started here.

@@ -9,47 +9,42 @@ pub(crate) fn glommio_if_available() -> &'static str {
     runtimes().pop().and_then(|flag| flag.strip_prefix("--runtime=")).expect("there is a runtime")
 }
 
-#[test]
-fn keel_serves_through_faults_of_links_and_processes() {
-    let both = format!("{},keel", glommio_if_available());
-    let scenarios = [
-        include_str!("scenarios/follower_cut_off.txt"),
-        include_str!("scenarios/leader_not_heard.txt"),
-        include_str!("scenarios/leader_paused.txt"),
-        include_str!("scenarios/links_flap_and_lag.txt"),
-        include_str!("scenarios/one_link_cut.txt"),
-    ];
-    in_parallel(&scenarios, |scenario| {
-        Sandbox::new(scenario).passes_on(&both);
-    });
+/// Makes each scenario a test, in which these servers must meet its `expect` lines.
+macro_rules! scenarios {
+    ($group:ident in $folder:literal on $servers:expr; $($name:ident: $file:literal,)*) => {
+        mod $group {
+            $(
+                #[test]
+                fn $name() {
+                    super::Sandbox::new(include_str!(concat!($folder, "/", $file))).passes_on($servers);
+                }
+            )*
+        }
+    };
 }
 
-#[test]
-fn keel_serves_through_faults_of_disks() {
-    let scenarios =
-        [include_str!("scenarios/leader_disk_hangs.txt"), include_str!("scenarios/slow_disks.txt")];
-    in_parallel(&scenarios, |scenario| {
-        Sandbox::new(scenario).passes_on("keel");
-    });
+scenarios! { links_and_processes in "scenarios" on &format!("{},keel", super::glommio_if_available());
+    follower_cut_off: "follower_cut_off.txt",
+    leader_not_heard: "leader_not_heard.txt",
+    leader_paused: "leader_paused.txt",
+    links_flap_and_lag: "links_flap_and_lag.txt",
+    one_link_cut: "one_link_cut.txt",
 }
 
-/// Their `expect` lines are for an idle machine. The invariants hold on any.
-#[test]
-fn keel_rides_out_public_outages() {
-    let outages = [
-        include_str!("../../../../sim/scenarios/outages/one-link-to-leader-cut.txt"),
-        include_str!("../../../../sim/scenarios/outages/one-disk-slow.txt"),
-        include_str!("../../../../sim/scenarios/outages/member-cut-off-from-peers.txt"),
-    ];
-    in_parallel(&outages, |outage| {
-        let (faults, _) = outage.split_once("\nexpect ").expect("it has expectations");
-        Sandbox::new(&format!("{faults}\ntimeout 3s\n")).passes_on("keel");
-    });
+scenarios! { disks in "scenarios" on "keel";
+    leader_disk_hangs: "leader_disk_hangs.txt",
+    slow_disks: "slow_disks.txt",
+}
+
+scenarios! { outages in "../../../../sim/scenarios/outages" on "keel";
+    one_link_to_leader_cut: "one-link-to-leader-cut.txt",
+    one_disk_slow: "one-disk-slow.txt",
+    member_cut_off_from_peers: "member-cut-off-from-peers.txt",
 }
 
 #[test]
 fn servers_are_compared_under_the_go_client() {
-    let Some(sandbox) = Sandbox::new(RESTARTS).with_etcd() else { return };
+    let sandbox = Sandbox::new(RESTARTS).with_etcd();
     let mut real = sandbox.command("real");
     real.args([
         "--client=go",
@@ -58,7 +53,7 @@ fn servers_are_compared_under_the_go_client() {
         "--server",
         glommio_if_available(),
     ]);
-    let Some(output) = sandbox.run(&mut real, 0) else { return };
+    let output = sandbox.run(&mut real, 0);
     let rows: Vec<Vec<&str>> = output.lines().map(|it| it.split_whitespace().collect()).collect();
     assert!(rows[1][0].starts_with("etcd-3.") && rows[1][1].starts_with("keel"), "{output}");
     assert_eq!(rows[2], ["verdict", "ok", "ok"]);
@@ -98,9 +93,7 @@ fn a_mixed_cluster_restarts_and_replaces_members() {
         (include_str!("scenarios/member_replaced.txt"), "`add-learner n4` is done"),
     ];
     in_parallel(&cases, |(scenario, event)| {
-        if let Some(output) = Sandbox::new(scenario).with_etcd().and_then(|it| it.passes_on(&mix)) {
-            assert_contains(&output, event);
-        }
+        assert_contains(&Sandbox::new(scenario).with_etcd().passes_on(&mix), event);
     });
 }
 
@@ -112,7 +105,7 @@ fn what_a_server_cannot_do_is_refused() {
         ("--server=keel,keel,keel,keel", "lists 4 members, and the scenario has 3"),
         ("--keel-flag=--no-such-flag", "no-such-flag"),
     ] {
-        let Some(output) = sandbox.run(sandbox.unprivileged("real").arg(option), 2) else { return };
+        let output = sandbox.run(sandbox.unprivileged("real").arg(option), 2);
         assert_contains(&output, error);
     }
 }

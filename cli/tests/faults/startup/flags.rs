@@ -1,7 +1,7 @@
 //! Flags that only matter at the start of a member.
 
 use crate::{on_each_runtime, waiting};
-use keel_testing::calls::{put, retry};
+use keel_testing::calls::{ask, put};
 use keel_testing::certificates::Authority;
 use keel_testing::files::temp_dir;
 use keel_testing::server::{Server, alone};
@@ -20,7 +20,7 @@ fn free_space_is_released_at_the_start_if_it_is_more_than_a_flag_says() {
             newest = put(server.endpoint(), &n.to_string(), &value).await;
         }
         let compact = pb::CompactionRequest { revision: newest, physical: true };
-        retry(server.endpoint(), &compact).await;
+        ask(server.endpoint(), &compact).await;
         server.stop();
         for (megabytes, words) in
             [(3, "Skipping defragmentation"), (1, "finished defragmenting"), (1, "Skipping")]
@@ -49,7 +49,7 @@ fn a_member_that_has_begun_starts_with_outdated_flags_of_its_first_start() {
             server.launch = first.clone().with_flags(flags);
             server.restart().await;
             let list = pb::MemberListRequest { linearizable: true };
-            let list = retry(server.endpoint(), &list).await;
+            let list = ask(server.endpoint(), &list).await;
             let [member] = &list.members[..] else { panic!("{flags:?}: {list:?}") };
             assert_eq!(member.peer_ur_ls, [peer.as_str()], "{flags:?}");
             assert!(["r", name].contains(&member.name.as_str()), "{flags:?}: {}", member.name);

@@ -8,7 +8,7 @@ use keel_testing::files::{self, temp_dir};
 use keel_testing::releases::{RELEASES, release};
 use keel_testing::server::{Launch, Server};
 use keel_testing::tool::{Tool, etcdutl};
-use keel_testing::{assert_contains, block_on, program, skipped};
+use keel_testing::{assert_contains, block_on, cannot_run, program};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -73,9 +73,7 @@ fn no_etcd_starts_on_it_or_restores_from_it() {
             let mut member = killed_member(dir, has_wal_dir).await;
             let database = dir.join("data/member/snap/db");
             for version in RELEASES {
-                let Some(theirs) = release(version) else {
-                    return;
-                };
+                let theirs = release(version);
                 let error = refuses(&theirs.etcd, &member).await;
                 assert!(error.contains(&database.display().to_string()), "{version}: {error}");
                 refuses_to_restore(&theirs.etcdutl, dir);
@@ -93,7 +91,7 @@ fn no_etcd_starts_on_it_or_restores_from_it() {
 #[test]
 fn a_released_version_refuses_it_and_starts_on_what_migrate_writes() {
     let Some(folders) = std::env::var_os("KEEL_RELEASED") else {
-        return skipped("KEEL_RELEASED names no programs of released versions");
+        cannot_run("KEEL_RELEASED names no programs of released versions");
     };
     for folder in std::env::split_paths(&folders) {
         for has_wal_dir in [false, true] {

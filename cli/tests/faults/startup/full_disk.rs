@@ -5,7 +5,8 @@ use keel_core::rng::Rng;
 use keel_testing::calls::{ask, sized_put_request};
 use keel_testing::disks::small_disk;
 use keel_testing::files::{self, temp_dir};
-use keel_testing::server::{LONG_TIMEOUTS, Server, Signal};
+use keel_testing::server::{Server, Signal};
+use keel_testing::tool::Tool;
 use keel_testing::{assert_contains, block_on, commit_methods, in_parallel, runtimes};
 use keel_wire::messages::pb::etcdserverpb as pb;
 
@@ -18,7 +19,7 @@ async fn start_unhealthy(server: &mut Server) {
 fn a_member_serves_reads_and_snapshots_on_a_full_disk_and_writes_once_there_is_space() {
     in_parallel(&commit_methods(), |runtime| {
         let dir = temp_dir();
-        let Some(disk) = small_disk(&dir.path().join("data"), 48 << 20) else { return };
+        let disk = small_disk(&dir.path().join("data"), 48 << 20);
         block_on(async {
             let mut server =
                 with_a_key(launch(dir.path(), runtime).wrapped_in(&disk.enter())).await;
@@ -66,9 +67,9 @@ fn random_keys(seed: u64, count: u64) -> impl Iterator<Item = u64> {
 /// Runs a test with a member that has such a store on a disk of 80 MB, and its log on another.
 fn with_half_full_disk(test: impl AsyncFnOnce(&mut Server)) {
     let dir = temp_dir();
-    let Some(disk) = small_disk(&dir.path().join("data"), 80 << 20) else { return };
+    let disk = small_disk(&dir.path().join("data"), 80 << 20);
     let logs = format!("--wal-dir={}", dir.path().join("logs").display());
-    let launch = launch(dir.path(), runtimes()[0]).with_flags(&[logs.as_str(), LONG_TIMEOUTS]);
+    let launch = launch(dir.path(), runtimes()[0]).with_flags(&[logs.as_str()]);
     block_on(async {
         let mut server = with_a_key(launch.wrapped_in(&disk.enter())).await;
         put_all(&server, 0..KEYS).await;
@@ -89,8 +90,14 @@ fn a_store_of_40_mb_is_overwritten_on_a_disk_of_80_without_a_refusal() {
 #[test]
 fn a_checkpoint_for_a_full_share_gives_way_to_writes_and_is_taken_again() {
     with_half_full_disk(async |server| {
-        let Some(share) = small_disk(&server.launch.dir.join("share"), 4 << 20) else { return };
-        let url = format!("--archive-url=file://{}", share.path_from_outside().display());
+        let share = server.launch.dir.join("share");
+        files::create_dir_all(&share);
+        // In the namespaces of the member's disk.
+        let (enter, url) =
+            (&server.launch.under, format!("--archive-url=file://{}", share.display()));
+        let mount =
+            Tool::new(&enter[0]).args(&enter[1..]).args("mount -n -t tmpfs share").args(&[share]);
+        mount.ok("-o size=4m");
         server.launch.add_flags(&[
             url.as_str(),
             "--archive-compression=false",
@@ -100,7 +107,7 @@ fn a_checkpoint_for_a_full_share_gives_way_to_writes_and_is_taken_again() {
         server.wait_for_log("the archive cannot be written").await;
         put_all(server, random_keys(1, 2 * KEYS)).await;
         server.wait_for_log("the archive gives up a checkpoint").await;
-        share.resize(Some(1 << 30)).expect("a mounted volume can be resized");
+        mount.ok("-o remount,size=1g");
         server.wait_for_log("archived a checkpoint").await;
     });
 }

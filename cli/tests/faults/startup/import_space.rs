@@ -15,7 +15,7 @@ const SPARE_BYTES: u64 = 76 << 20;
 #[test]
 fn an_import_needs_room_for_one_copy_and_is_refused_before_it_writes() {
     let (from, to) = (temp_dir(), temp_dir());
-    let Some(disk) = small_disk(&to.path().join("data"), 1 << 30) else { return };
+    let disk = small_disk(&to.path().join("data"), 1 << 30);
     let runtime = runtimes().into_iter().next().expect("there is one");
     block_on(async {
         let mut source = with_a_key(launch(from.path(), runtime)).await;

@@ -4,7 +4,7 @@ use crate::on_each_runtime;
 use keel_load::http2::Conn;
 use keel_load::rpc::call_on;
 use keel_testing::calls::sized_put_request;
-use keel_testing::server::{LONG_TIMEOUTS, Server};
+use keel_testing::server::Server;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -45,7 +45,7 @@ fn leaked_connections_leave_a_member_with_many_shards_the_descriptors_for_its_fi
     keel_process::use_all_descriptors();
     on_each_runtime(async |launch| {
         let limited = ["sh", "-c", r#"ulimit -n 640 && exec env GOMAXPROCS=127 "$0" "$@""#];
-        let server = Server::launch(launch.with_flags(&[LONG_TIMEOUTS]).wrapped_in(&limited)).await;
+        let server = Server::launch(launch.wrapped_in(&limited)).await;
         let mut writer = Conn::connect(server.endpoint()).await.expect("the server listens");
         let put = sized_put_request("key", 1_000_000);
         call_on(&mut writer, &put).await.expect("the writer is served");

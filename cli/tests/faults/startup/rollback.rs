@@ -46,7 +46,7 @@ fn the_database_has_a_reported_downgrade_and_after_a_stop_every_write() {
 #[test]
 fn a_growing_store_suspends_rollback_then_refuses_puts_and_a_compaction_ends_both() {
     let dir = temp_dir();
-    let Some(disk) = small_disk(&dir.path().join("data"), 96 << 20) else { return };
+    let disk = small_disk(&dir.path().join("data"), 96 << 20);
     block_on(async {
         let mut server = in_rollback(dir.path(), runtimes()[0], disk.enter()).await;
         let large = put_request("large", &"v".repeat(500_000));
@@ -68,7 +68,7 @@ fn a_growing_store_suspends_rollback_then_refuses_puts_and_a_compaction_ends_bot
 #[test]
 fn a_stop_without_room_for_a_second_database_replaces_the_first() {
     let dir = temp_dir();
-    let Some(disk) = small_disk(&dir.path().join("data"), 512 << 20) else { return };
+    let disk = small_disk(&dir.path().join("data"), 512 << 20);
     block_on(async {
         let mut server = in_rollback(dir.path(), runtimes()[0], disk.enter()).await;
         let (data, large) =
@@ -92,7 +92,7 @@ fn a_stop_without_room_for_a_second_database_replaces_the_first() {
 #[test]
 fn rollback_is_suspended_or_disabled_without_a_free_block() {
     let dir = temp_dir();
-    let Some(disk) = small_disk(&dir.path().join("data"), 64 << 20) else { return };
+    let disk = small_disk(&dir.path().join("data"), 64 << 20);
     block_on(async {
         let mut server = in_rollback(dir.path(), runtimes()[0], disk.enter()).await;
         let data = disk.path_from_outside();

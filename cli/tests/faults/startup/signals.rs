@@ -3,7 +3,7 @@
 
 use crate::{on_each_runtime, waiting};
 use keel_testing::server::Launch;
-use keel_testing::{files, skipped};
+use keel_testing::{cannot_run, files};
 use std::path::Path;
 use std::process::Command;
 
@@ -38,7 +38,7 @@ fn finds_a_port_taken(launch: &mut Launch) {
 fn a_containers_first_process_ends_when_it_is_asked_to_whatever_it_waits_for() {
     let under = ["unshare", "--pid", "--fork", "--kill-child"];
     if !Command::new(under[0]).args(&under[1..]).arg("true").status().is_ok_and(|it| it.success()) {
-        return skipped("this user may not make a namespace for processes");
+        cannot_run("this user may not make a namespace for processes");
     }
     for (what, prepare, words) in WAITS {
         on_each_runtime(async |mut launch| {

@@ -11,7 +11,7 @@ fn a_snapshot_of_32_mib_is_received_on_a_disk_of_72() {
     let dir = temp_dir();
     let flags = ["--snapshot-count=20", "--snapshot-catchup-entries=5"];
     let mut launches = Cluster::plan(dir.path(), &vec![ours(); 3], &flags);
-    let Some(disk) = small_disk(&launches[0].dir.join("data"), 72 << 20) else { return };
+    let disk = small_disk(&launches[0].dir.join("data"), 72 << 20);
     launches[0].under = disk.enter();
     block_on(async {
         let mut cluster = Cluster::launch(dir.path(), launches).await;

@@ -11,7 +11,6 @@ use keel_testing::server::{Server, alone, free_addr};
 use keel_testing::{assert_contains, block_on, ours, runtimes};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
-use std::process::Command;
 
 const FEW_DESCRIPTORS: [&str; 3] = ["sh", "-c", r#"ulimit -n 256 && exec "$0" "$@""#];
 const NAMED: &str = "this client holds the most";
@@ -77,7 +76,7 @@ fn leaked_connections_make_room_for_others_and_for_probes() {
 #[test]
 fn leaked_connections_make_room_at_a_proxy_too() {
     with_flags(&[], async |server| {
-        let mut limited = Command::new(FEW_DESCRIPTORS[0]);
+        let mut limited = keel_testing::command(FEW_DESCRIPTORS[0]);
         limited.args(&FEW_DESCRIPTORS[1..]).arg(ours());
         let proxy = Proxy::start_with(limited, "grpc-proxy", server.endpoint(), &[]);
         let _leaked = leak_connections(&proxy.endpoint, server).await;

@@ -5,7 +5,7 @@ use crate::put_sized;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::server::{Server, alone};
 use keel_testing::wait::{such_that, until};
-use keel_testing::{block_on, ours, runtimes, skipped};
+use keel_testing::{block_on, cannot_run, ours, runtimes};
 use std::fs;
 use std::process::Command;
 
@@ -18,7 +18,7 @@ fn the_budget_follows_memory_high_and_a_limit_that_changes() {
     let may_mount = Command::new(under[0]).args(&under[1..]).arg("true").output();
     let has_v2 = fs::read_to_string("/proc/self/cgroup").is_ok_and(|text| text.contains("0::"));
     if !has_v2 || !may_mount.is_ok_and(|it| it.status.success()) {
-        return skipped("it needs cgroup v2 and a mount namespace");
+        cannot_run("it needs cgroup v2 and a mount namespace");
     }
     let limit = |file: &str, mib: u64| {
         files::write(groups.path().join(file), (mib << 20).to_string());

@@ -1,7 +1,7 @@
 //! Many clients, slow clients, large responses: the server continues to serve, and its memory use
 //! stays small.
 
-use crate::{connect, with_long_timeouts, with_server};
+use crate::{connect, with_server};
 use bytes::Bytes;
 use keel_load::http2::{Conn, ConnectionEvent, Method};
 use keel_load::rpc::RANGE_STREAM;
@@ -147,7 +147,7 @@ async fn wait_for_descriptors(server: &Server, wanted: usize) {
 fn a_client_that_does_not_read_costs_a_window_and_misses_nothing() {
     const EVENTS: usize = 50_000;
     const VALUE: usize = 1024;
-    with_long_timeouts(&[], async |server| {
+    with_server(async |server| {
         let mut lazy = connect(server).await;
         let mut eager = connect(server).await;
         for conn in [&mut lazy, &mut eager] {
@@ -237,7 +237,7 @@ fn key(nth: usize) -> String {
 
 #[test]
 fn a_large_range_comes_in_pages_and_as_a_stream_in_bounded_memory() {
-    with_long_timeouts(&[], async |server| {
+    with_server(async |server| {
         let mut conn = connect(server).await;
         put_all_keys(&mut conn).await;
         let before = server.usage().anonymous;

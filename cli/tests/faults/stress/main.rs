@@ -12,7 +12,7 @@ mod watches;
 use keel_load::http2::Conn;
 use keel_testing::calls::{ask, range_request, sized_put_request};
 use keel_testing::files::temp_dir;
-use keel_testing::server::{LONG_TIMEOUTS, Server, alone};
+use keel_testing::server::{Server, alone};
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 
@@ -21,15 +21,9 @@ fn with_server<F: AsyncFnOnce(&Server)>(test: F) {
     with_flags(&[], test);
 }
 
-/// For a test that writes as much as it can. One that shows that nobody is kept waiting needs the default timeouts.
-fn with_long_timeouts<F: AsyncFnOnce(&Server)>(flags: &[&str], test: F) {
-    with_flags(&[&[LONG_TIMEOUTS], flags].concat(), test);
-}
-
 fn with_flags<F: AsyncFnOnce(&Server)>(flags: &[&str], test: F) {
     block_on(async {
         let dir = temp_dir();
-
         let server = Server::launch(alone(&ours(), dir.path(), flags)).await;
         test(&server).await;
         ask(server.endpoint(), &pb::RangeRequest { count_only: true, ..range_request("\0", "\0") })

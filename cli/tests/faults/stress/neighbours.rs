@@ -1,6 +1,6 @@
 //! A client that asks for too much stays within the budget of memory, and the others are served.
 
-use crate::{connect, connect_with_window, put_sized, with_flags, with_long_timeouts, with_server};
+use crate::{connect, connect_with_window, put_sized, with_flags, with_server};
 use keel_load::http2::{Conn, ConnectionEvent, Method};
 use keel_load::rpc::RANGE_STREAM;
 use keel_testing::calls::{Rpc, ask, get_request, range_request, sized_put_request, watch_request};
@@ -87,7 +87,7 @@ fn lists_that_nobody_reads_cost_their_windows() {
 
 #[test]
 fn large_puts_wait_for_memory_and_none_fails() {
-    with_long_timeouts(&FLAGS, async |server| {
+    with_flags(&FLAGS, async |server| {
         let mut conn = connect(server).await;
         // Together they are larger than the budget.
         for _ in 0..300 {
@@ -199,7 +199,7 @@ fn a_deadline_counts_from_the_headers() {
 
 #[test]
 fn responses_that_nobody_reads_do_not_keep_the_changes_of_their_time() {
-    with_long_timeouts(&FLAGS, async |server| {
+    with_flags(&FLAGS, async |server| {
         fill(server, 100).await;
         let before = server.usage().anonymous;
         let mut conns = Vec::new();

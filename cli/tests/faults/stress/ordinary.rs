@@ -1,12 +1,12 @@
 //! What etcd serves within 128 MB is served, and at a cap only the largest holder is refused.
 
 use crate::neighbours::{FLAGS, metric, responses, txn};
-use crate::{connect, put_sized, with_flags, with_long_timeouts};
+use crate::{connect, put_sized, with_flags};
 use futures_util::future::join_all;
 use futures_util::{SinkExt, StreamExt};
 use keel_load::http2::{Conn, ConnectionEvent, dial};
 use keel_testing::assert_contains;
-use keel_testing::calls::{Rpc, ask, retry, sized_put_request, watch_request};
+use keel_testing::calls::{Rpc, ask, sized_put_request, watch_request};
 use keel_testing::cluster::with_cluster;
 use keel_testing::open_calls::channel;
 use keel_testing::server::Server;
@@ -76,7 +76,7 @@ async fn watch_up_to_the_cap(conn: &mut Conn, watches: u32) {
 
 #[test]
 fn a_burst_of_transactions_waits_and_leaves_the_watch_stream_alone() {
-    with_long_timeouts(&FLAGS, async |server| {
+    with_flags(&FLAGS, async |server| {
         let mut conn = connect(server).await;
         let watches = conn.open(&pb::WatchRequest::method());
         let batch =
@@ -156,7 +156,7 @@ async fn websocket_for_put(mut socket: TcpStream) -> WebSocketStream<TcpStream> 
 
 #[test]
 fn json_and_websocket_puts_beyond_the_budget_are_all_served() {
-    with_long_timeouts(&["--memory-limit-bytes=67108864"], async |server| {
+    with_flags(&["--memory-limit-bytes=67108864"], async |server| {
         let request = http_put(600_000);
         let socket =
             async || dial(server.endpoint()).await.expect("the server accepts connections");
@@ -175,7 +175,7 @@ fn json_and_websocket_puts_beyond_the_budget_are_all_served() {
 
 #[test]
 fn a_deletion_is_answered_although_its_response_is_too_large_to_compress() {
-    with_long_timeouts(&FLAGS, async |server| {
+    with_flags(&FLAGS, async |server| {
         for nth in 0..20 {
             put_sized(server, &format!("a/{nth}"), 1_000_000).await;
         }
@@ -191,14 +191,13 @@ fn a_deletion_is_answered_although_its_response_is_too_large_to_compress() {
 #[test]
 fn a_follower_lists_all_keys_of_a_large_lease() {
     with_cluster(2, &[], async |cluster| {
-        retry(cluster.addr(0), &pb::LeaseGrantRequest { id: 7, ttl: 900 }).await;
+        ask(cluster.addr(0), &pb::LeaseGrantRequest { id: 7, ttl: 900 }).await;
         for nth in 0..17 {
             let key = format!("{nth}{}", "k".repeat(1 << 20));
-            retry(cluster.addr(0), &pb::PutRequest { lease: 7, ..sized_put_request(&key, 0) })
-                .await;
+            ask(cluster.addr(0), &pb::PutRequest { lease: 7, ..sized_put_request(&key, 0) }).await;
         }
         let follower = cluster.addr(1 - cluster.leader().await);
-        let life = retry(follower, &pb::LeaseTimeToLiveRequest { id: 7, keys: true }).await;
+        let life = ask(follower, &pb::LeaseTimeToLiveRequest { id: 7, keys: true }).await;
         assert_eq!(life.keys.len(), 17);
     });
 }

@@ -4,10 +4,10 @@ use crate::snapshot::hash;
 use crate::takeover::take_home;
 use crate::{start, with_peers};
 use keel_storage::compression::decompress;
-use keel_testing::calls::{put, retry};
+use keel_testing::calls::{ask, put};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::ours;
-use keel_testing::tool::{Tool, etcdutl};
+use keel_testing::tool::{Tool, UNTIL_ARCHIVED, etcdutl};
 use keel_testing::wait::until;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
@@ -24,10 +24,10 @@ fn a_restored_directory_runs_in_a_real_etcd() {
             put(server.endpoint(), &format!("key{}", nth % 70), &"v".repeat(nth * 20)).await;
         }
         let compact = pb::CompactionRequest { revision: 90, physical: true };
-        retry(server.endpoint(), &compact).await;
+        ask(server.endpoint(), &compact).await;
         let before = hash(server.endpoint()).await;
         let restore = etcdutl(dir.path()).args(&["archive", "restore", &url]);
-        restore.retry("--data-dir first-moment/data");
+        restore.retry("--data-dir first-moment/data", UNTIL_ARCHIVED);
         // What was written last is archived before the member has stopped.
         server.stop();
 

@@ -1,7 +1,7 @@
 //! A watcher and a client that keeps a lease alive, while members are added and removed.
 
 use keel_load::http2::{Conn, ConnectionEvent};
-use keel_testing::calls::{CALL_TIMEOUT, Rpc, call, put, put_request, retry};
+use keel_testing::calls::{CALL_TIMEOUT, Rpc, ask, call, put, put_request};
 use keel_testing::wait::{POLL_INTERVAL, such_that, until};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
@@ -27,7 +27,7 @@ pub(crate) struct Beside {
 impl Beside {
     pub(crate) async fn begin(addrs: Vec<String>) -> Beside {
         let grant = pb::LeaseGrantRequest { ttl: TTL, id: LEASE };
-        retry(&addrs[0], &grant).await;
+        ask(&addrs[0], &grant).await;
         let first = put(&addrs[0], KEY, "first").await;
         let beside = Beside {
             addrs: Rc::new(RefCell::new(addrs)),
@@ -138,7 +138,7 @@ impl Beside {
         let missed = self.missed(last);
         assert!(missed.is_empty(), "the watch missed {missed:?}");
         let request = pb::LeaseTimeToLiveRequest { id: LEASE, keys: false };
-        let life = retry(&self.addr(0), &request).await;
+        let life = ask(&self.addr(0), &request).await;
         assert_eq!(life.granted_ttl, TTL, "the lease lives");
     }
 }

@@ -1,11 +1,11 @@
 //! Command-line clients with the other project's server: etcd's current one and Debian's with keel,
 //! and keel's with a real etcd.
 
-use crate::{PATIENT, with_pair, with_peers};
+use crate::{UNSYNCED, with_pair, with_peers};
 use keel_testing::server::Server;
 use keel_testing::tool::{RunningTool, Tool};
 use keel_testing::wait::within_blocking;
-use keel_testing::{assert_contains, ours, program, skipped};
+use keel_testing::{assert_contains, cannot_run, ours, program};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -129,7 +129,7 @@ fn watch_interactively(ctl: &Tool) {
 #[test]
 fn the_current_client_works_unchanged() {
     with_peers(async |peers| {
-        let server = Server::start_with(&ours(), &PATIENT);
+        let server = Server::start_with(&ours(), &UNSYNCED);
         walk(&peers.etcdctl, server.endpoint());
     });
 }
@@ -138,10 +138,10 @@ fn the_current_client_works_unchanged() {
 fn debians_client_works_unchanged() {
     let debian = PathBuf::from("/usr/bin/etcdctl");
     if !debian.exists() {
-        return skipped("Debian's etcd-client is not installed");
+        cannot_run("Debian's etcd-client is not installed");
     }
     with_peers(async |_| {
-        let server = Server::start_with(&ours(), &PATIENT);
+        let server = Server::start_with(&ours(), &UNSYNCED);
         walk(&debian, server.endpoint());
     });
 }

@@ -3,7 +3,7 @@
 
 use crate::clients::next_lines;
 use crate::with_peers;
-use keel_testing::cluster::{Cluster, STABLE_LEADER};
+use keel_testing::cluster::Cluster;
 use keel_testing::files::temp_dir;
 use keel_testing::tool::{RunningTool, Tool};
 use keel_testing::{assert_contains, ours};
@@ -23,32 +23,31 @@ fn news(watch: &mut RunningTool, last: &[String]) -> Vec<String> {
 fn etcds_client_goes_on_while_members_die() {
     with_peers(async |peers| {
         let dir = temp_dir();
-        // etcdctl's watch ends after three election timeouts without a leader.
-        let mut cluster = Cluster::start(dir.path(), &vec![ours(); 3], &[STABLE_LEADER]).await;
+        let mut cluster = Cluster::start(dir.path(), &vec![ours(); 3], &[]).await;
         let ctl = Tool::new(&peers.etcdctl).endpoints(&cluster.addrs().join(","));
         let mut watch = ctl.spawn("watch --prefix k --rev=1");
-        // A write may fail while there is no leader, and the client does not retry it: its user does.
-        let granted = ctl.retry("lease grant 20");
+        let granted = ctl.ok("lease grant 20");
         let lease =
             granted.split_whitespace().nth(1).expect("the output has the lease's id").to_owned();
-        ctl.retry(&["put", "--lease", &lease, "leased", "x"]);
+        ctl.ok(&["put", "--lease", &lease, "leased", "x"]);
         let mut renewals = ctl.spawn(&["lease", "keep-alive", &lease]);
         next_lines(&mut renewals, 1);
         // The stream is established once an event has arrived.
-        ctl.retry("put k begun");
+        ctl.ok("put k begun");
         let mut last = next_lines(&mut watch, 3);
         assert_eq!(last, ["PUT", "k", "begun"]);
         for nth in 0..3 {
             cluster.members[nth].kill();
             let (key, value) = (format!("k{nth}"), format!("without {nth}"));
-            ctl.retry(&["put", &key, &value]);
-            assert_eq!(ctl.retry(&["get", &key]), format!("{key}\n{value}\n"));
+            // A write may meet the dead member, and the client does not repeat it: its user does.
+            ctl.retry(&["put", &key, &value], &["code = Unavailable", "context deadline exceeded"]);
+            assert_eq!(ctl.ok(&["get", &key]), format!("{key}\n{value}\n"));
             last = news(&mut watch, &last);
             assert_eq!(last, ["PUT", &key, &value], "the watch moved on");
             cluster.members[nth].revive().await;
         }
         next_lines(&mut renewals, 1);
-        let left = ctl.retry(&["lease", "timetolive", &lease, "--keys"]);
+        let left = ctl.ok(&["lease", "timetolive", &lease, "--keys"]);
         assert_contains(&left, "attached keys([leased])");
     });
 }

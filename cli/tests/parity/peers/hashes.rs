@@ -1,8 +1,8 @@
 //! HashKV in states that a busy store never has: few keys, often none, and compactions at every
 //! revision. In a cluster with etcd members a wrong hash would stop all writes.
 
+use crate::Pair;
 use crate::workload::{Both, Random};
-use crate::{Pair, take_turn};
 use bytes::Bytes;
 use keel_testing::releases::{self, Release};
 use keel_testing::{block_on, in_parallel};
@@ -108,8 +108,7 @@ impl Walk {
 
 #[test]
 fn hashes_are_etcds_in_every_state_of_a_small_store() {
-    let Some(peers) = releases::newest() else { return };
-    let _turn = take_turn();
+    let peers = releases::newest();
     in_parallel(&SEEDS, |seed| block_on(compare_after_each_step(peers, *seed)));
 }
 

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use keel_load::http2::Conn;
 use keel_load::process::Usage;
 use keel_load::rpc::call_on;
-use keel_testing::calls::{call, put_request, retry};
+use keel_testing::calls::{DURING_ELECTION, call, put_request, retry};
 use keel_testing::cluster::Cluster;
 use keel_testing::disks::freezable_disk;
 use keel_testing::files::{self, temp_dir};
@@ -37,12 +37,12 @@ fn a_migration_and_its_rollback_fit_beside_what_etcd_needs() {
     let keys = megabytes * 1_000_000 / VALUE_BYTES;
     with_peers(async |release| {
         let etcd = &release.etcd;
-        let Some(disk) = freezable_disk() else { return };
+        let disk = freezable_disk();
         let needed = Trial::start(etcd, disk.path(), keys).await.run(etcd, Vec::new()).await;
         eprintln!("etcd: {needed:?}");
         drop(disk);
 
-        let Some(disk) = freezable_disk() else { return };
+        let disk = freezable_disk();
         let ballast = fs::File::create(disk.path().join("ballast")).expect("the disk is empty");
         let excess = free_bytes(&disk.path()) - needed.disk * 3 / 2;
         fallocate(ballast, FallocateFlags::empty(), 0, excess)
@@ -214,7 +214,7 @@ async fn put_all(addr: &str, keys: impl Iterator<Item = usize>) -> usize {
         let request = put_request(&key.to_string(), &value);
         if call_on(&mut conn, &request).await.is_err() {
             retried += 1;
-            retry(addr, &request).await;
+            retry(addr, &request, DURING_ELECTION).await;
             conn = Conn::connect(addr).await.expect("the server accepts connections");
         }
     }

@@ -4,7 +4,7 @@ use crate::pages::ask;
 use crate::snapshot::hash;
 use crate::takeover::take_home;
 use crate::{start, switch, with_peers, with_release};
-use keel_testing::calls::{call, put, retry};
+use keel_testing::calls::{self, call, put};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::releases::Release;
 use keel_testing::server::Server;
@@ -44,7 +44,7 @@ fn an_etcd_that_was_killed_goes_on_as_ours_and_as_etcd_again() {
         let mut taken = start("member", &ours(), dir.path(), &extra).await;
         assert_eq!(hash(taken.endpoint()).await, expected);
         let leases = pb::LeaseTimeToLiveRequest { id: 77, keys: false };
-        let lease = retry(taken.endpoint(), &leases).await;
+        let lease = calls::ask(taken.endpoint(), &leases).await;
         assert_eq!(lease.granted_ttl, 10_000);
         puts(taken.endpoint(), 250).await;
         let expected = hash(taken.endpoint()).await;
@@ -59,10 +59,10 @@ fn an_etcd_that_was_killed_goes_on_as_ours_and_as_etcd_again() {
 /// Grants lease 77, and writes before and after a compaction. Returns the revision.
 async fn fill(theirs: &Server) -> i64 {
     let request = pb::LeaseGrantRequest { ttl: 10_000, id: 77 };
-    retry(theirs.endpoint(), &request).await;
+    calls::ask(theirs.endpoint(), &request).await;
     let revision = puts(theirs.endpoint(), 450).await;
     let request = pb::CompactionRequest { revision: revision - 200, physical: true };
-    retry(theirs.endpoint(), &request).await;
+    calls::ask(theirs.endpoint(), &request).await;
     puts(theirs.endpoint(), 30).await
 }
 
@@ -170,7 +170,7 @@ async fn etcd_replays_a_whole_log(peers: &Release) {
     let mut first = start("whole", &ours(), dir.path(), &[]).await;
     puts(first.endpoint(), 40).await;
     let request = pb::CompactionRequest { revision: 20, physical: true };
-    retry(first.endpoint(), &request).await;
+    calls::ask(first.endpoint(), &request).await;
     let expected = hash(first.endpoint()).await;
     first.stop();
 

@@ -1,10 +1,10 @@
 //! What dashboards and alerts read: after the same load, both servers export the same metrics.
 
-use crate::mixed::cluster_with;
+use crate::mixed::cluster;
 use crate::users::channel;
 use crate::{Pair, with_pair, with_peers};
-use keel_testing::calls::{get_request, put_request, retry};
-use keel_testing::cluster::{Cluster, STABLE_LEADER};
+use keel_testing::calls::{ask, get_request, put_request};
+use keel_testing::cluster::Cluster;
 use keel_testing::files::temp_dir;
 use keel_testing::http::http_exchange;
 use keel_testing::ours;
@@ -333,7 +333,7 @@ fn a_member_that_is_down_and_returns_is_seen_by_its_peers() {
         for binary in [ours(), peers.etcd.clone()] {
             let dir = temp_dir();
             let binaries = [binary.clone(), binary.clone(), binary];
-            let mut cluster = cluster_with(dir.path(), &binaries, &[STABLE_LEADER]).await;
+            let mut cluster = cluster(dir.path(), &binaries).await;
             seen.push(lose_one(&mut cluster).await);
         }
         let theirs = seen.pop().expect("both clusters were scraped");
@@ -362,7 +362,7 @@ async fn lose_one(cluster: &mut Cluster) -> [Scrape; 2] {
     })
     .await;
     for _ in 0..400 {
-        retry(&addr, &put("a")).await;
+        ask(&addr, &put("a")).await;
     }
     follower.revive().await;
     let (sent, received) =

@@ -5,12 +5,12 @@ use crate::beside::Beside;
 use crate::refusal_probe::{LOST, RefusalProbe, Refusals};
 use crate::takeover::small;
 use crate::{with_peers, with_release};
-use keel_testing::calls::retry;
+use keel_testing::calls::ask;
 use keel_testing::cluster::{CONNECTED, Cluster, JoinAs, mix_runtimes};
 use keel_testing::files::temp_dir;
 use keel_testing::history::History;
 use keel_testing::server::Launch;
-use keel_testing::{large_state, ours, skipped};
+use keel_testing::{cannot_run, large_state, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::path::{Path, PathBuf};
 
@@ -105,7 +105,7 @@ pub(crate) async fn each_in_turn(dir: &Path, plan: Vec<Launch>) -> Cluster {
 #[test]
 fn one_of_etcds_and_ours_on_either_runtime_lead_lag_and_die_in_turn() {
     if let Err(failure) = keel_runtime_glommio::probe() {
-        return skipped(failure);
+        cannot_run(failure);
     }
     with_peers(async |peers| {
         let dir = temp_dir();
@@ -216,7 +216,7 @@ fn a_member_of_ours_takes_its_lost_state_from_etcds() {
 async fn assert_equal_states(cluster: &Cluster) {
     let mut hashes = Vec::new();
     for addr in cluster.addrs() {
-        let hash = retry(&addr, &pb::HashRequest {}).await;
+        let hash = ask(&addr, &pb::HashRequest {}).await;
         hashes.push(hash.hash);
     }
     assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");

@@ -2,7 +2,7 @@
 
 use crate::mixed::cluster;
 use crate::{with_pair, with_peers};
-use keel_testing::calls::{put_request, retry};
+use keel_testing::calls::{ask, put_request};
 use keel_testing::files::temp_dir;
 use keel_testing::open_calls::channel;
 use keel_testing::ours;
@@ -60,7 +60,7 @@ fn what_any_member_proposes_is_read_by_the_others_and_after_a_restart() {
         let large = "v".repeat(100_000);
         for addr in cluster.addrs() {
             for (levels, value) in [(50, "v"), (50, &large), (ALLOWED, "v"), (ALLOWED, &large)] {
-                retry(&addr, &nested(levels, value)).await;
+                ask(&addr, &nested(levels, value)).await;
             }
         }
         cluster.members[1].kill();

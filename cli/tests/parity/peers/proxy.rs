@@ -1,7 +1,7 @@
 //! Proxies in front of a server: etcd's with keel's server, and keel's with etcd's.
 
 use crate::clients::walk;
-use crate::{PATIENT, with_pair, with_peers};
+use crate::{UNSYNCED, with_pair, with_peers};
 use keel_testing::open_calls::{Calls, channel, hold, open_streams, wait_for_keys, waiting_calls};
 use keel_testing::ours;
 use keel_testing::proxy::Proxy;
@@ -26,7 +26,7 @@ fn a_proxy_of_either_stands_before_a_server_of_either() {
 #[test]
 fn leasing_proxies_of_both_kinds_take_keys_from_each_other() {
     with_peers(async |peers| {
-        let server = Server::start_with(&ours(), &PATIENT);
+        let server = Server::start_with(&ours(), &UNSYNCED);
         let (addr, flags) = (server.endpoint(), ["--experimental-leasing-prefix=owners/"]);
         let proxies = [&ours(), &peers.etcd]
             .map(|program| Proxy::start_program(program, "grpc-proxy", addr, &flags));

@@ -7,7 +7,7 @@ use crate::users::{by, channel, log_in};
 use crate::{start, with_peers};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use keel_testing::calls::{put_request, retry, txn_request};
+use keel_testing::calls::{ask, put_request, txn_request};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::tool::{Tool, etcdctl};
 use keel_testing::wait::until_blocking;
@@ -65,7 +65,7 @@ async fn fill(addr: &str, keys: usize) {
             let kind = kind.replace("{}", &(nth % NAMESPACES).to_string());
             put_request(&format!("/registry/{kind}{nth}"), &"v".repeat(300))
         };
-        retry(addr, &txn_request((first..keys.min(first + BATCH)).map(put).collect())).await;
+        ask(addr, &txn_request((first..keys.min(first + BATCH)).map(put).collect())).await;
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::takeover::small;
 use crate::{start, with_each_release, with_peers, with_release};
-use keel_testing::calls::{call, get, get_request, put, retry};
+use keel_testing::calls::{UNTIL_CAUGHT_UP, ask, call, get, get_request, put};
 use keel_testing::certificates::Authority;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::http::{http_exchange, http_get};
@@ -74,7 +74,7 @@ fn plant_difference(shadow: &mut Server) {
 }
 
 async fn peer_headers(etcd: &Server) -> String {
-    let header = retry(etcd.endpoint(), &pb::StatusRequest {}).await.header.expect("it has one");
+    let header = ask(etcd.endpoint(), &pb::StatusRequest {}).await.header.expect("it has one");
     format!(
         "X-Etcd-Cluster-ID: {:x}\r\nX-Server-Version: 3.7.0\r\nX-Min-Cluster-Version: 3.0.0\r\n",
         header.cluster_id
@@ -132,9 +132,9 @@ fn a_shadow_reports_a_difference_of_which_etcd_never_hears() {
         etcd.revive().await;
         let refusals = || etcd.log().matches("this member is a shadow").count();
         until("etcd has finished a periodic check", async || refusals() > 2).await;
-        assert_eq!(retry(etcd.endpoint(), &pb::AlarmRequest::default()).await.alarms, []);
+        assert_eq!(ask(etcd.endpoint(), &pb::AlarmRequest::default()).await.alarms, []);
         etcd.wait_for_page("/version", &format!(r#""etcdcluster":"{minor}.0""#)).await;
-        etcd.ctl().ok(&["member", "remove", &id, "--command-timeout=60s"]);
+        etcd.ctl().ok(&["member", "remove", &id]);
         shadow.ended().await;
     });
 }
@@ -145,7 +145,7 @@ fn a_shadow_makes_no_voter_hash_and_becomes_a_member_in_place() {
         let dir = temp_dir();
         let mut etcd = start("etcd", &release.etcd, dir.path(), &[]).await;
         let endpoint = etcd.endpoint().to_owned();
-        let members = async || retry(&endpoint, &pb::MemberListRequest::default()).await.members;
+        let members = async || ask(&endpoint, &pb::MemberListRequest::default()).await.members;
         let launch = shadow_of(&etcd, dir.path());
         let alias = etcd.peer().replace("127.0.0.1", "http://localhost");
         for (flag, line) in [
@@ -173,7 +173,7 @@ fn a_shadow_makes_no_voter_hash_and_becomes_a_member_in_place() {
         shadow.launch = launch.clone();
         ready(shadow.respawn()).await;
 
-        etcd.ctl().retry(&["member", "promote", &id, "--command-timeout=60s"]);
+        etcd.ctl().retry(&["member", "promote", &id], UNTIL_CAUGHT_UP);
         shadow.wait_for_log("the shadow was promoted").await;
         put(shadow.endpoint(), "after", "promotion").await;
         until("it is listed", async || members().await.iter().any(|it| it.name == "shadow")).await;

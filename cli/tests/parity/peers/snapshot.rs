@@ -1,6 +1,6 @@
 //! etcd's own tools read a snapshot of keel as a database, and restore the same data from it.
 
-use crate::{PATIENT, start, with_each_release, with_peers};
+use crate::{UNSYNCED, start, with_each_release, with_peers};
 use keel_testing::calls::{ask, sized_put_request};
 use keel_testing::files::temp_dir;
 use keel_testing::releases::Release;
@@ -18,7 +18,7 @@ pub(crate) async fn hash(addr: &str) -> (u32, i64) {
 #[test]
 fn a_snapshot_of_ours_restores_into_a_real_etcd() {
     with_peers(async |peers| {
-        let (server, dir) = (Server::start_with(&ours(), &PATIENT), temp_dir());
+        let (server, dir) = (Server::start_with(&ours(), &UNSYNCED), temp_dir());
         for n in 0..2000_u32 {
             // Some values need pages of their own.
             let size = if n % 100 == 0 { 20_000 } else { 40 };
@@ -46,7 +46,7 @@ fn save(peers: &Release, server: &Server, dir: &Path) {
 #[test]
 fn a_snapshot_of_any_release_of_etcds_restores_into_ours() {
     with_each_release(async |peers, release| {
-        let (source, dir) = (Server::start_with(&peers.etcd, &PATIENT), temp_dir());
+        let (source, dir) = (Server::start_with(&peers.etcd, &UNSYNCED), temp_dir());
         fill(source.endpoint()).await;
         save(peers, &source, dir.path());
         let saved = hash(source.endpoint()).await;

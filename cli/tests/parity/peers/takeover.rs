@@ -4,7 +4,7 @@
 use crate::beside::Beside;
 use crate::pages::ask;
 use crate::{switch, with_release};
-use keel_testing::calls::retry;
+use keel_testing::calls::{self};
 use keel_testing::cluster::Cluster;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::history::History;
@@ -41,7 +41,7 @@ fn a_running_cluster_of_3_6_becomes_ours_member_by_member_and_goes_home() {
             version: "3.6".into(),
         };
         let addr = taken.cluster.addrs()[0].clone();
-        retry(&addr, &request).await;
+        calls::ask(&addr, &request).await;
         taken.all_go_home().await;
     });
 }
@@ -139,7 +139,7 @@ impl Takeover {
             let mut lists = Vec::new();
             for addr in self.cluster.addrs() {
                 let request = pb::MemberListRequest { linearizable: false };
-                let list = retry(&addr, &request).await;
+                let list = calls::ask(&addr, &request).await;
                 lists.push(list.members);
             }
             let published = lists[0].iter().any(|member| member.name == name);
@@ -169,7 +169,7 @@ impl Takeover {
         let (key, range_end) = ("/history/".into(), "/history0".into());
         let gone = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
         let addr = self.cluster.addrs()[0].clone();
-        retry(&addr, &gone).await;
+        calls::ask(&addr, &gone).await;
         let history = History::begin(self.cluster.addrs(), 4);
         for nth in 0..3 {
             history.wait_for_more(130).await;

@@ -4,7 +4,7 @@
 use crate::with_peers;
 use futures_util::future::join_all;
 use keel_load::http2::once;
-use keel_testing::calls::{Rpc, put, put_request};
+use keel_testing::calls::{DURING_ELECTION, Rpc, put_despite, put_request};
 use keel_testing::cluster::Cluster;
 use keel_testing::files::temp_dir;
 use keel_testing::ours;
@@ -50,7 +50,7 @@ fn a_follower_takes_more_uncommitted_entries_than_its_heap_holds() {
         cluster.members[0].kill();
         cluster.members[0].launch.extra.clear();
         cluster.members[0].respawn();
-        cluster.members[1].respawn();
+        cluster.members[1].respawn().wait_until_listening();
         let peak = peak_heap_until_committed(&cluster).await;
         println!("a heap of {peak} bytes");
         assert!(peak < HEAP_MAX, "a heap of {peak} bytes");
@@ -60,7 +60,7 @@ fn a_follower_takes_more_uncommitted_entries_than_its_heap_holds() {
 /// The follower's largest heap, in bytes, until the flood and one more put are committed.
 async fn peak_heap_until_committed(cluster: &Cluster) -> u64 {
     let commit = async {
-        put(cluster.members[1].endpoint(), "k", "").await;
+        put_despite(DURING_ELECTION, cluster.members[1].endpoint(), "k", "").await;
         cluster.wait_until_equal().await
     };
     let mut peak = 0;

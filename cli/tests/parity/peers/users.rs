@@ -6,7 +6,7 @@ use crate::{with_pair, with_peers};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keel_testing::calls::{get_request, put_request};
-use keel_testing::cluster::{Cluster, STABLE_LEADER};
+use keel_testing::cluster::Cluster;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::proxy::Proxy;
 use keel_testing::server::Server;
@@ -23,8 +23,7 @@ use std::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-/// A change of users cannot be repeated, so no election may hide its result.
-const FLAGS: [&str; 2] = [STABLE_LEADER, "--bcrypt-cost=4"];
+const FLAGS: [&str; 1] = ["--bcrypt-cost=4"];
 /// More entries than the log keeps.
 const MANY: usize = 400;
 /// The id of no member.

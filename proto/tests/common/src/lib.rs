@@ -1,6 +1,3 @@
 //! Helpers for the tests of every runtime.
 
 pub mod disk_suite;
-mod skipped;
-
-pub use skipped::skipped;

@@ -1,6 +1,6 @@
 //! `keel-sim mutants`, and the option `--mutant`.
 
-use keel_sim::mutants;
+use keel_sim::mutants::{self, Guard};
 use std::time::Instant;
 
 pub(crate) fn activate(mutant: &str) -> Result<(), String> {
@@ -20,10 +20,10 @@ pub(crate) fn hunt_all(only: &[String], seeds: u64, fast: bool) -> Result<bool, 
             continue;
         }
         let begun = Instant::now();
-        let hunt = match guards.iter().find(|guard| guard.mutant == *mutant) {
-            Some(guard) => guard.check(),
-            None => mutants::detect(*mutant, 1..=seeds),
-        };
+        // Each scenario that claims to guard against it must do so.
+        let checks = guards.iter().filter(|guard| guard.mutant == *mutant).map(Guard::check);
+        let worst = checks.min_by_key(|hunt| hunt.caught.is_some());
+        let hunt = worst.unwrap_or_else(|| mutants::detect(*mutant, 1..=seeds));
         caught += usize::from(hunt.caught.is_some());
         outln!("{hunt} {:7.1} s", begun.elapsed().as_secs_f64());
     }

@@ -13,8 +13,8 @@ mod wire;
 
 pub use wire::address;
 
+use crate::cannot_run;
 use crate::server::Launch;
-use crate::skipped;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;
 use std::io;
@@ -49,9 +49,8 @@ fn run(words: &[&str]) -> bool {
 }
 
 impl Net {
-    /// Creates the network, and moves this thread into the hub. `None` if this user may not do
-    /// that. Equal seeds lose equal packets.
-    pub fn enter(members: usize, seed: u64) -> Option<Net> {
+    /// Creates the network, and moves this thread into the hub. Equal seeds lose equal packets.
+    pub fn enter(members: usize, seed: u64) -> Net {
         static NETS: AtomicU32 = AtomicU32::new(0);
         let nth = NETS.fetch_add(1, Ordering::Relaxed);
         let mut spaces = Spaces(Vec::new());
@@ -59,8 +58,7 @@ impl Net {
         for end in 0..=members {
             let space = format!("keel-{}-{nth}-{}", std::process::id(), end + 1);
             if !run(&["ip", "netns", "add", &space]) {
-                skipped("this user may not make network namespaces, or has no `ip`");
-                return None;
+                cannot_run("this user may not make network namespaces, or has no `ip`");
             }
             spaces.0.push(space.clone());
             assert!(run(&["ip", "-n", &space, "link", "set", "lo", "up"]), "{space}");
@@ -69,7 +67,7 @@ impl Net {
         }
         let hub = spaces.0.last().expect("the hub was made last");
         move_into(hub).expect("whoever may make a namespace may enter it");
-        Some(Net { spaces, wire: Wire::between(ends, seed).expect("a wire") })
+        Net { spaces, wire: Wire::between(ends, seed).expect("a wire") }
     }
 
     fn hub(&self) -> usize {

@@ -3,7 +3,7 @@
 use keel_load::child::{OwnedProcess, Signal};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
-use std::process::{ChildStdin, Command, Stdio};
+use std::process::{ChildStdin, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -37,7 +37,7 @@ impl Job {
         environment: &[(String, String)],
         dir: &Path,
     ) -> Job {
-        let mut command = Command::new(tool);
+        let mut command = crate::command(tool);
         command
             .args(words)
             .envs(environment.iter().cloned())

@@ -36,7 +36,7 @@ mod protobuf;
 mod servers;
 mod text;
 
-use crate::tool::longer_timeouts;
+use crate::tool::UNHURRIED;
 use formats::{Format, LinesAround};
 use job::{Job, JobOutput};
 use masks::Masks;
@@ -177,7 +177,8 @@ impl Runner {
             && !line.words.iter().any(|word| word == "--endpoints")
         {
             words.extend(["--endpoints".to_owned(), servers.endpoint().to_owned()]);
-            words.extend(longer_timeouts(&line.words).iter().copied().map(String::from));
+            // The line's own flags follow, and override these.
+            words.extend(UNHURRIED.map(String::from));
         }
         words.extend_from_slice(flags);
         self.start_job(words, &line)

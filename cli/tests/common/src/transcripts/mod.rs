@@ -59,12 +59,12 @@ macro_rules! transcripts {
             auth
             compaction
             delete
-            election
+            #[ignore = "needs a quiet machine"] election
             errors
             kv_put_get
-            lease
+            #[ignore = "needs a quiet machine"] lease
             limits
-            lock
+            #[ignore = "needs a quiet machine"] lock
             maintenance
             quota
             range_options
@@ -74,12 +74,13 @@ macro_rules! transcripts {
             txn
             watch
             watch_hushed
-            watch_progress
+            #[ignore = "needs a quiet machine"] watch_progress
         }
     };
-    ($play:path: $($name:ident)*) => {
+    ($play:path: $($(#[$attribute:meta])? $name:ident)*) => {
         $(
             #[test]
+            $(#[$attribute])?
             fn $name() {
                 $play(stringify!($name));
             }

@@ -11,7 +11,7 @@ mod watches;
 use keel_testing::files::temp_dir;
 use keel_testing::server::Server;
 use keel_testing::tool::Tool;
-use keel_testing::{block_on, in_parallel, ours, releases, skipped};
+use keel_testing::{block_on, in_parallel, ours, releases};
 use std::path::PathBuf;
 use tempfile::TempDir;
 
@@ -23,15 +23,13 @@ struct Programs {
 
 /// Runs a test with keel's programs and with etcd's.
 fn with_both(test: impl AsyncFn(&Programs) + Sync) {
-    let theirs = releases::newest().map(|release| release.etcd.clone());
-    let both = [ours()].into_iter().chain(theirs);
-    let both: Vec<_> = both.map(|etcd| Programs { etcd, dir: temp_dir() }).collect();
-    let _turn = crate::take_turn();
+    let both =
+        [ours(), releases::newest().etcd.clone()].map(|etcd| Programs { etcd, dir: temp_dir() });
     in_parallel(&both, |programs| block_on(test(programs)));
 }
 
 impl Programs {
-    /// Provokes a race, which keel must never lose. etcd may be lucky, and the test then counts as skipped.
+    /// Provokes a race, which keel must never lose. etcd usually does, but may be lucky.
     async fn race(&self, is_lost: impl AsyncFn() -> bool) {
         for _ in 0..self.either(3, 8) {
             if is_lost().await {
@@ -39,7 +37,7 @@ impl Programs {
             }
         }
         if !self.are_ours() {
-            skipped("etcd has not lost its race");
+            println!("etcd has not lost its race");
         }
     }
 

@@ -4,7 +4,7 @@ use super::with_both;
 use crate::users::channel;
 use futures_util::future::join_all;
 use keel_testing::calls::{
-    ask, call_within, get, get_request, put, put_request, retry, sized_put_request, txn_request,
+    ask, call_within, get, get_request, put, put_request, sized_put_request, txn_request,
 };
 use keel_testing::cluster::Cluster;
 use keel_testing::files;
@@ -97,7 +97,7 @@ fn retention_survives_restarts() {
         server.launch.add_flags(&[format!("--auto-compaction-retention={}s", it.either(30, 2))]);
         server.revive().await;
         let compacted = async || {
-            let hash = retry(server.endpoint(), &pb::HashKvRequest::default()).await;
+            let hash = ask(server.endpoint(), &pb::HashKvRequest::default()).await;
             such_that(hash.compact_revision, |revision| *revision > 0)
         };
         // etcd compacts nothing until this start is itself older than the retention.

@@ -1,7 +1,7 @@
 //! `etcdctl` and `etcdutl`.
 
 use super::with_both;
-use keel_testing::calls::{ask, get, put, put_request, range_request, retry, status, txn_request};
+use keel_testing::calls::{ask, get, put, put_request, range_request, status, txn_request};
 use keel_testing::files;
 use keel_testing::wait::until;
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -9,7 +9,7 @@ use keel_wire::messages::pb::etcdserverpb as pb;
 /// Waits for a key with a lease below `name/`, and revokes that.
 async fn revoke_session(addr: &str) {
     let lease = async || {
-        let keys = retry(addr, &range_request("name/", "name0")).await.kvs;
+        let keys = ask(addr, &range_request("name/", "name0")).await.kvs;
         keys.iter().map(|key| key.lease).find(|lease| *lease != 0)
     };
     ask(addr, &pb::LeaseRevokeRequest { id: until("a session has a key", lease).await }).await;

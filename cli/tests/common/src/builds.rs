@@ -1,0 +1,83 @@
+//! Other builds of keel, by `cargo install` from a git repository.
+
+use crate::tool::{Tool, ToolOutput};
+use crate::{command, files, kept_files, ours};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+/// The commit of the last release, 0.4.0.
+pub const LAST_RELEASE: &str = "dafef186a9b80bd3006e2294893076bf559e7993";
+
+/// The root of this checkout.
+pub fn workspace() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("a workspace above")
+}
+
+/// The server of the last release, which the first call builds from this repository's history.
+pub fn released_server() -> PathBuf {
+    let root = kept_files().join(format!("keel-{LAST_RELEASE}"));
+    let (_turn, server) = (lock(&root), root.join("bin/etcd"));
+    if !server.exists() {
+        install(workspace(), &root, &["--locked", "--bin=etcd", "--rev", LAST_RELEASE]);
+    }
+    server
+}
+
+/// Runs `cargo install` with these flags, which puts the programs into `bin` below `root`.
+pub fn install(repository: &Path, root: &Path, flags: &[&str]) {
+    let (target, built) = (kept_files().join("install/target"), ours().with_file_name(""));
+    let folder = built.file_name().and_then(|name| name.to_str()).expect("it names a profile");
+    let _turn = lock(&target);
+    copy_built_dependencies(&built, &target.join(folder));
+    forget_own_crates(&target.join(folder));
+    // Cargo looks for its configuration above the directory in which it runs.
+    let (mut install, outside) = (command("nice"), files::temp_dir());
+    install.current_dir(&outside).args(["-n", "19", env!("CARGO"), "install", "keel-cli"]);
+    install.arg(format!("--git=file://{}", repository.display())).args(flags);
+    install.arg("--root").arg(root).arg("--target-dir").arg(&target);
+    ToolOutput::of(install.env("CARGO_INCREMENTAL", "0").args(profile_flags(folder))).ok();
+}
+
+/// Two test programs may need a directory at the same time: one builds there, and the other waits.
+fn lock(dir: &Path) -> File {
+    files::create_dir_all(dir);
+    let turn = File::create(dir.join("lock")).expect("the target directory can be written");
+    turn.lock().expect("a file can be locked");
+    turn
+}
+
+/// The dependencies get the profile of the tests, in which they are built already. Our crates compile several times
+/// faster without optimisation.
+fn profile_flags(folder: &str) -> Vec<String> {
+    let profile = if folder == "debug" { "dev" } else { folder };
+    // Version 0.4.0 lacks this profile.
+    let ci = ["inherits='dev'", "opt-level=1"].map(|it| format!("--config=profile.ci.{it}"));
+    let packages = files::read_to_string(workspace().join("Cargo.lock"));
+    let own =
+        packages.lines().filter_map(|line| line.strip_prefix("name = \"keel-")?.strip_suffix('"'));
+    let own = own.map(|name| format!("--config=profile.{profile}.package.keel-{name}.opt-level=0"));
+    own.chain(ci).chain([format!("--profile={profile}")]).collect()
+}
+
+/// Saves minutes: cargo takes from these what has the version, features and flags that it needs.
+fn copy_built_dependencies(built: &Path, to: &Path) {
+    for folder in [".fingerprint", "build", "deps"] {
+        files::create_dir_all(to.join(folder));
+        let mut dependencies = files::list(&built.join(folder));
+        dependencies.retain(|path| {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            !name.contains("keel") && (folder != "deps" || name.starts_with("lib"))
+        });
+        Tool::new("cp").args("-pRu").args(&dependencies).ok(&[to.join(folder)]);
+    }
+}
+
+/// Cargo does not look for changes in its checkouts, and would install the crates of an earlier run.
+fn forget_own_crates(built: &Path) {
+    for entry in fs::read_dir(built.join(".fingerprint")).expect("it was just filled") {
+        let entry = entry.expect("the directory can be listed");
+        if entry.file_name().to_string_lossy().starts_with("keel-") {
+            fs::remove_dir_all(entry.path()).expect("a fingerprint can be removed");
+        }
+    }
+}

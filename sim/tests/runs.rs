@@ -1,0 +1,176 @@
+//! Each scenario, seed and mutant as a test of its own: `cargo test --test runs -- --include-ignored NAME`.
+//!
+//! Without that flag only a sample runs, and the others are reported as ignored. `.ci/suites` runs those.
+//! `REWRITE=1` updates the events in the scenarios of the core; read the difference before you commit it.
+
+use keel_sim::Scenario;
+use keel_sim::coverage::CoveragePoint;
+use keel_sim::explore::explore;
+use keel_sim::mutants::{FAST, Mutation, why_harmless};
+use keel_sim::scenario::{Level, Platform, ScenarioFile};
+use libtest_mimic::{Arguments, Failed, Trial};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+use std::time::Duration;
+
+type Verdict = Result<(), Failed>;
+type ScenarioCheck = fn(&Path) -> Verdict;
+type SeedCheck = fn(u64) -> Verdict;
+
+/// The name of a group, its folder, of how many of its scenarios one is in the sample, and what each must pass.
+const SCENARIOS: [(&str, &str, u64, ScenarioCheck); 6] = [
+    ("core", "", 2, ends_as_expected),
+    ("world", "world", 8, ends_as_expected),
+    ("autopilot", "autopilot", 8, ends_as_expected),
+    ("outages", "outages", 8, outage_is_as_in_the_manual),
+    ("sick_of_3", "sick", 8, |path| sick_member_is_as_in_the_manual(path, 3)),
+    ("sick_of_5", "sick", 16, |path| sick_member_is_as_in_the_manual(path, 5)),
+];
+
+/// The name of a group, its number of seeds, how many of them are in the sample, and what each must pass.
+const SEEDS: [(&str, u64, u64, SeedCheck); 5] = [
+    ("core", 100, 12, |seed| is_clean(Level::Core, seed)),
+    ("world", 6, 1, |seed| is_clean(Level::World, seed)),
+    ("autopilot", 6, 1, |seed| is_clean(Level::Autopilot, seed)),
+    ("archive", 20, 2, archive_holds_what_the_cluster_had),
+    ("shadow", 5, 1, members_may_join_as_shadows),
+];
+
+/// Of how many mutants that few seeds find one is in the sample.
+const MUTANT_SAMPLE: u64 = 8;
+
+fn main() -> ExitCode {
+    let mut trials = vec![Trial::test("scenarios_reach_each_coverage_point", reach_each_point)];
+    for (group, folder, sample, check) in SCENARIOS {
+        trials.extend(scenarios(folder).into_iter().map(|path| {
+            let name = format!("scenario::{group}::{}", name_of(&path));
+            Trial::test(&name, move || check(&path)).with_ignored_flag(!is_drawn(&name, sample))
+        }));
+    }
+    for (group, count, sample, check) in SEEDS {
+        trials.extend((1..=count).map(|seed| {
+            let trial = Trial::test(format!("seed::{group}::{seed}"), move || check(seed));
+            trial.with_ignored_flag(seed > sample)
+        }));
+    }
+    let harmful = Mutation::ALL.iter().filter(|it| why_harmless(**it).is_none());
+    trials.extend(harmful.map(|&mutant| {
+        let name = format!("mutant::{mutant:?}");
+        // Release builds contain no mutants.
+        let is_sampled =
+            cfg!(debug_assertions) && is_fast(mutant) && is_drawn(&name, MUTANT_SAMPLE);
+        Trial::test(name, move || is_caught(mutant)).with_ignored_flag(!is_sampled)
+    }));
+    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+}
+
+/// By the hash of its name, so that nobody picks the easy ones, and a new test displaces no other.
+fn is_drawn(name: &str, one_of: u64) -> bool {
+    u64::from(crc32fast::hash(name.as_bytes())).is_multiple_of(one_of)
+}
+
+fn scenarios(folder: &str) -> Vec<PathBuf> {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios").join(folder);
+    let entries = fs::read_dir(dir).expect("the scenarios are there");
+    let mut paths: Vec<_> =
+        entries.map(|entry| entry.expect("an entry can be read").path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|ending| ending == "txt"));
+    assert!(paths.len() >= 12, "{folder:?} has only {} scenarios", paths.len());
+    paths.sort();
+    paths
+}
+
+fn name_of(path: &Path) -> &str {
+    path.file_stem().and_then(|name| name.to_str()).expect("its name is text")
+}
+
+fn ends_as_expected(path: &Path) -> Verdict {
+    let file = ScenarioFile::read(path, None)?;
+    assert!(!file.scenario.why.is_empty(), "it does not begin with its reason");
+    if file.scenario.level == Level::Core && std::env::var_os("REWRITE").is_some() {
+        return Ok(fs::write(path, file.rewritten(&file.scenario.run()))?);
+    }
+    run(&file)
+}
+
+fn run(file: &ScenarioFile) -> Verdict {
+    let report = file.scenario.run();
+    file.failure(&report)
+        .map_or(Ok(()), |why| Err(format!("{why}\n{}", report.availability).into()))
+}
+
+fn outage_is_as_in_the_manual(path: &Path) -> Verdict {
+    let (file, manual) =
+        (ScenarioFile::read(path, None)?, include_str!("../../docs/reference/outages.md"));
+    let source = file.scenario.why.iter().find_map(|line| line.strip_prefix("Source: "));
+    assert!(manual.contains(name_of(path)) && manual.contains(source.ok_or("it has no source")?));
+    assert!(!file.scenario.objectives.is_empty(), "it expects nothing");
+    Scenario::parse_for(&file.scenario.to_string(), Platform::Real)?;
+    run(&file)
+}
+
+/// With fewer clients than the file has, since whole servers are slow in a debug build.
+fn sick_member_is_as_in_the_manual(path: &Path, members: u64) -> Verdict {
+    assert!(include_str!("../../docs/reference/sick-members.md").contains(name_of(path)));
+    let mut file = ScenarioFile::read(path, None)?;
+    (file.scenario.knobs.members, file.scenario.knobs.clients) = (members, 5);
+    run(&file)
+}
+
+/// A scenario fails if it misses a point that it names, so a point that none names may go untested.
+fn reach_each_point() -> Verdict {
+    let mut unnamed = CoveragePoint::ALL.to_vec();
+    for path in ["", "autopilot"].into_iter().flat_map(scenarios) {
+        let named = ScenarioFile::read(&path, None)?.scenario.reach;
+        unnamed.retain(|point| !named.contains(point));
+    }
+    assert_eq!(unnamed, [], "no scenario has a `reach` line for these");
+    Ok(())
+}
+
+fn is_clean(level: Level, seed: u64) -> Verdict {
+    let outcome = explore(level, seed);
+    assert_eq!(outcome.failed, None);
+    assert!(!outcome.simulated_time.is_zero());
+    Ok(())
+}
+
+/// Each state that an archive can restore is one that the cluster had, whatever happens to the members
+/// and to the store meanwhile.
+fn archive_holds_what_the_cluster_had(seed: u64) -> Verdict {
+    let mut scenario = Scenario::random(Level::Core, seed);
+    scenario.knobs.archive = Duration::from_millis(200);
+    scenario.knobs.store_faults = 100;
+    keeps_the_invariants(&scenario)
+}
+
+/// Shadows affect nobody under any fault, catch up, and serve once they are promoted.
+fn members_may_join_as_shadows(nth: u64) -> Verdict {
+    let drawn = (1..).map(|seed| Scenario::random(Level::Core, seed));
+    let mut joining = drawn.filter(|it| it.to_string().contains("add-learner"));
+    let mut scenario = joining.nth(usize::try_from(nth - 1)?).expect("seeds do not end");
+    scenario.knobs.shadow = 1;
+    keeps_the_invariants(&scenario)
+}
+
+fn keeps_the_invariants(scenario: &Scenario) -> Verdict {
+    scenario.run().violation.map_or(Ok(()), |why| Err(format!("{why}\n{scenario}").into()))
+}
+
+fn is_fast(mutant: Mutation) -> bool {
+    FAST.iter().any(|it| Mutation::from(*it) == mutant)
+}
+
+/// In a process of its own, because a mutant is active on all threads.
+fn is_caught(mutant: Mutation) -> Verdict {
+    let mut simulator = Command::new(env!("CARGO_BIN_EXE_keel-sim"));
+    simulator.args(["mutants", &format!("--only={mutant:?}")]);
+    let output = simulator.args(is_fast(mutant).then_some("--seeds=99")).output()?;
+    let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
+    if output.status.success() && printed.contains("1 of 1 caught") {
+        Ok(())
+    } else {
+        Err(printed.into())
+    }
+}
