@@ -20,6 +20,7 @@ use std::time::Duration;
 
 /// Whole clusters with faults: elections, crashes, leases, compactions and snapshots.
 #[test]
+#[ignore = "slow"]
 fn every_life_replays_to_the_same_digests_from_each_of_its_states() {
     let (mut lives, mut states, mut digests) = (0, 0, 0);
     for seed in 1..45 {

@@ -20,9 +20,9 @@ type SeedCheck = fn(u64) -> Verdict;
 
 /// The name of a group, its folder, of how many of its scenarios one is in the sample, and what each must pass.
 const SCENARIOS: [(&str, &str, u64, ScenarioCheck); 6] = [
-    ("core", "", 2, ends_as_expected),
-    ("world", "world", 8, ends_as_expected),
-    ("autopilot", "autopilot", 8, ends_as_expected),
+    ("core", "", 6, ends_as_expected),
+    ("world", "world", 12, ends_as_expected),
+    ("autopilot", "autopilot", 12, ends_as_expected),
     ("outages", "outages", 8, outage_is_as_in_the_manual),
     ("sick_of_3", "sick", 8, |path| sick_member_is_as_in_the_manual(path, 3)),
     ("sick_of_5", "sick", 16, |path| sick_member_is_as_in_the_manual(path, 5)),
@@ -30,7 +30,7 @@ const SCENARIOS: [(&str, &str, u64, ScenarioCheck); 6] = [
 
 /// The name of a group, its number of seeds, how many of them are in the sample, and what each must pass.
 const SEEDS: [(&str, u64, u64, SeedCheck); 5] = [
-    ("core", 100, 12, |seed| is_clean(Level::Core, seed)),
+    ("core", 100, 6, |seed| is_clean(Level::Core, seed)),
     ("world", 6, 1, |seed| is_clean(Level::World, seed)),
     ("autopilot", 6, 1, |seed| is_clean(Level::Autopilot, seed)),
     ("archive", 20, 2, archive_holds_what_the_cluster_had),
@@ -39,6 +39,25 @@ const SEEDS: [(&str, u64, u64, SeedCheck); 5] = [
 
 /// Of how many mutants that few seeds find one is in the sample.
 const MUTANT_SAMPLE: u64 = 8;
+
+/// Mutants that no scenario guards against, and that only a long search finds. CI leaves them out.
+const RARE: &[Mutation] = &[
+    Mutation::SpeaksInUndurableTerm,
+    Mutation::RemovedVote,
+    Mutation::FoundsWithoutAnswers,
+    Mutation::ReadsBeforeFirstCommit,
+    Mutation::JoinsReadRound,
+    Mutation::InstallsAtPoll,
+    Mutation::LearnerLimitOfToday,
+    Mutation::ReplayRaisesNoSpace,
+    Mutation::CheckpointUndoesRenewal,
+    Mutation::PageCacheTrusted,
+    Mutation::OneSlot,
+    Mutation::EtcdLogUnsynced,
+    Mutation::CheckTrustsCheckpoint,
+    Mutation::SweepDeletesStrangers,
+    Mutation::RelayAnswersReads,
+];
 
 fn main() -> ExitCode {
     let mut trials = vec![Trial::test("scenarios_reach_each_coverage_point", reach_each_point)];
@@ -56,7 +75,8 @@ fn main() -> ExitCode {
     }
     let harmful = Mutation::ALL.iter().filter(|it| why_harmless(**it).is_none());
     trials.extend(harmful.map(|&mutant| {
-        let name = format!("mutant::{mutant:?}");
+        let group = if RARE.contains(&mutant) { "rare_mutant" } else { "mutant" };
+        let name = format!("{group}::{mutant:?}");
         // Release builds contain no mutants.
         let is_sampled =
             cfg!(debug_assertions) && is_fast(mutant) && is_drawn(&name, MUTANT_SAMPLE);

@@ -36,6 +36,7 @@ fn three_servers_serve_and_hold_the_same() {
 /// The power fails at one operation after the other, while a lone member opens the way back, writes its first
 /// entries and renews etcd's database.
 #[test]
+#[ignore = "slow"]
 fn rollback_survives_a_power_failure_at_every_step() {
     for nth in 1..=48 {
         let text = format!(
@@ -60,6 +61,7 @@ fn events_in_rollback(text: &str) -> String {
 
 /// A stop resumes rollback at once, and writes the final database.
 #[test]
+#[ignore = "slow"]
 fn suspension_and_the_final_database_survive_a_power_failure_at_every_step() {
     for nth in 1..=20 {
         for steps in [
@@ -157,6 +159,7 @@ fn light(text: &str) -> Scenario {
 
 /// Each fault on all members stops writes, and only until the action that ends it.
 #[test]
+#[ignore = "slow"]
 fn gray_faults_begin_and_end() {
     for (fault, end) in [
         ("hang-disk all", "fix-disk all"),

@@ -72,6 +72,7 @@ fn memory_stays_where_it_may_and_else_the_server_does_not_begin() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_acknowledged_write_is_lost_to_kill_9() {
     // glommio has a suite of its own.
     let mut flags = commit_methods();

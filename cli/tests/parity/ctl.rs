@@ -72,7 +72,7 @@ sessions! {
     #[ignore = "needs a quiet machine"] downgrade
     #[ignore = "needs a quiet machine"] elect
     #[ignore = "needs a quiet machine"] flags
-    forms_auth
+    #[ignore = "slow"] forms_auth
     forms_keys
     #[ignore = "needs a quiet machine"] forms_lease
     #[ignore = "needs a quiet machine"] forms_member

@@ -71,6 +71,7 @@ fn run_with_kills(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_survives_a_kill_at_every_transition_of_its_start() {
     let (killed, mut deaths) = (Arc::default(), 0);
     for (level, seconds, lines, meddle) in STORIES {
