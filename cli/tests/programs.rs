@@ -8,7 +8,7 @@ use keel_testing::{block_on, files, ours, runtimes};
 use serde_json::{Value, json};
 
 #[test]
-fn each_runtime_serves_a_snapshot_that_etcdutl_has_restored() {
+fn each_available_runtime_serves_a_snapshot_that_etcdutl_has_restored() {
     for runtime in runtimes() {
         let mut server = Server::start_with(&ours(), &[runtime]);
         server.unhurried_ctl().ok("put greeting hello");

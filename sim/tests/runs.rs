@@ -6,7 +6,7 @@
 use keel_sim::Scenario;
 use keel_sim::coverage::CoveragePoint;
 use keel_sim::explore::explore;
-use keel_sim::mutants::{FAST, Mutation, why_harmless};
+use keel_sim::mutants::{FAST, Mutation, guards, why_harmless};
 use keel_sim::scenario::{Level, Platform, ScenarioFile};
 use libtest_mimic::{Arguments, Failed, Trial};
 use std::fs;
@@ -60,7 +60,10 @@ const RARE: &[Mutation] = &[
 ];
 
 fn main() -> ExitCode {
-    let mut trials = vec![Trial::test("scenarios_reach_each_coverage_point", reach_each_point)];
+    let mut trials = vec![
+        Trial::test("scenarios_reach_each_coverage_point", reach_each_point),
+        Trial::test("no_guarded_mutant_counts_as_rare", no_guard_is_rare),
+    ];
     for (group, folder, sample, check) in SCENARIOS {
         trials.extend(scenarios(folder).into_iter().map(|path| {
             let name = format!("scenario::{group}::{}", name_of(&path));
@@ -176,6 +179,11 @@ fn members_may_join_as_shadows(nth: u64) -> Verdict {
 
 fn keeps_the_invariants(scenario: &Scenario) -> Verdict {
     scenario.run().violation.map_or(Ok(()), |why| Err(format!("{why}\n{scenario}").into()))
+}
+
+fn no_guard_is_rare() -> Verdict {
+    let rare = guards()?.into_iter().find(|guard| RARE.contains(&guard.mutant));
+    rare.map_or(Ok(()), |guard| Err(format!("CI would not check {}", guard.name).into()))
 }
 
 fn is_fast(mutant: Mutation) -> bool {

@@ -18,8 +18,12 @@ pub use keel_load::rpc::Rpc;
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The errors of a call that meets the loss of a leader. A write may have been applied all the same.
-pub const DURING_ELECTION: &[&str] =
-    &["etcdserver: request timed out", "etcdserver: leader changed", "etcdserver: no leader"];
+pub const DURING_ELECTION: &[&str] = &[
+    "etcdserver: request timed out",
+    "etcdserver: leader changed",
+    "etcdserver: no leader",
+    "raft proposal dropped",
+];
 /// The refusal of a membership change until the members have been connected for 5 s.
 pub const UNTIL_CONNECTED: &[&str] = &["etcdserver: unhealthy cluster"];
 /// The refusal to promote a learner that is behind.

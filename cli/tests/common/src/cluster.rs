@@ -137,7 +137,12 @@ impl Cluster {
             .id;
         let mut newcomer = Server::spawn(launch);
         if is_learner {
-            retry(self.addr(0), &pb::MemberPromoteRequest { id }, UNTIL_CAUGHT_UP).await;
+            retry(
+                self.addr(0),
+                &pb::MemberPromoteRequest { id },
+                &[UNTIL_CAUGHT_UP, UNTIL_CONNECTED].concat(),
+            )
+            .await;
         }
         newcomer.ready().await;
         self.members.push(newcomer);

@@ -76,7 +76,7 @@ fn a_member_that_lags_takes_the_state_while_writes_go_on() {
         let history = History::begin(others, CLIENTS);
         let leased = pb::PutRequest { lease: lease.id, ..put_request("/leased", "v") };
         let addr = cluster.addrs()[0].clone();
-        ask(&addr, &leased).await;
+        retry(&addr, &leased, DURING_ELECTION).await;
         history.wait_for_more(1000).await;
         cluster.members[last].revive().await;
         history.wait_for_more(200).await;

@@ -56,6 +56,7 @@ fn a_member_whose_disk_is_lost_is_refused_until_it_is_added_anew() {
             assert!(error.contains("has already been bootstrapped"), "{state}: {error}");
         }
         let addr = cluster.addrs()[0].clone();
+        cluster.leader().await;
         retry(&addr, &pb::MemberRemoveRequest { id }, UNTIL_CONNECTED).await;
         history.wait_for_more(100).await;
         history.let_pass(CONNECTED).await;
@@ -268,6 +269,7 @@ fn who_comes_back_and_does_not_belong_any_more_is_told_so_in_a_line() {
         assert_eq!(refused(fewer), validated);
 
         let remove = pb::MemberRemoveRequest { id: member_id };
+        cluster.leader().await;
         retry(cluster.addr(0), &remove, UNTIL_CONNECTED).await;
         // It was down during its removal, so the others have to tell it.
         files::remove_dir_all(&data);

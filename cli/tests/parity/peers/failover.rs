@@ -3,6 +3,7 @@
 
 use crate::clients::next_lines;
 use crate::with_peers;
+use keel_testing::calls::DURING_ELECTION;
 use keel_testing::cluster::Cluster;
 use keel_testing::files::temp_dir;
 use keel_testing::tool::{RunningTool, Tool};
@@ -40,7 +41,10 @@ fn etcds_client_goes_on_while_members_die() {
             cluster.members[nth].kill();
             let (key, value) = (format!("k{nth}"), format!("without {nth}"));
             // A write may meet the dead member, and the client does not repeat it: its user does.
-            ctl.retry(&["put", &key, &value], &["code = Unavailable", "context deadline exceeded"]);
+            ctl.retry(
+                &["put", &key, &value],
+                &[DURING_ELECTION, &["code = Unavailable", "context deadline exceeded"]].concat(),
+            );
             assert_eq!(ctl.ok(&["get", &key]), format!("{key}\n{value}\n"));
             last = news(&mut watch, &last);
             assert_eq!(last, ["PUT", &key, &value], "the watch moved on");
