@@ -125,7 +125,7 @@ set_up() {
   run "$mode"
   # A story that sets a quota is about history that fills it.
   if [[ $* == *QUOTA* ]]; then sed -i 's/ --compact-at-quota//' etcd.service; fi
-  printf '%s\n' "${@:2}" >>env
+  [ $# = 1 ] || printf '%s\n' "${@:2}" >>env
   run Start
   run 'Enable authentication'
   if ETCDCTL_CERT=app.crt ETCDCTL_KEY=app.key etcdctl get /other; then fail "app reads outside its prefix"; fi
@@ -201,7 +201,10 @@ corruption() {
   diagnose Check
   run "$mode"
   eventually ssh etcd-2 test -d /var/lib/etcd/data/member.damaged-1
-  recovered until_successful once
+  verify Verify
+  [ "$mode" = 'With the autopilot' ] || run 'Disarm the alarm'
+  verify 'Check the health'
+  recovered
 }
 
 salvage() {
