@@ -312,6 +312,9 @@ fn unsafe_stands_only_where_the_log_is_mapped_and_around_the_ring() {
         "runtime-glommio/src/workarounds/watchdog.rs",
         "sim/src/real/host/process.rs",
         "sim/src/real/host/syncs.rs",
+        "sim/src/world/site/fork.rs",
+        "sim/src/world/site/search.rs",
+        "sim/src/bin/keel-sim/check.rs",
     ];
     let mut complaints = Vec::new();
     for source in sources() {

@@ -2,7 +2,7 @@
 //! frequency. Faults may target roles, which are resolved when the fault happens: "the leader" is
 //! the leader at that time.
 
-mod autopilot;
+pub(crate) mod autopilot;
 mod distant;
 mod gray;
 mod servers;
@@ -28,6 +28,7 @@ pub(crate) fn draw_scenario(level: Level, seed: u64) -> Scenario {
     knobs = match level {
         Level::Core => with_features(knobs),
         Level::World => adapt_to_world(knobs),
+        Level::Autopilot if seed % 2 == 1 => return crate::world::site::draw(seed),
         Level::Autopilot => return autopilot::draw(seed),
     };
     if let Some(scenario) = distant::healthy(level, seed).or_else(|| gray::lasting(level, &knobs)) {

@@ -32,7 +32,7 @@ const SCENARIOS: [(&str, &str, u64, ScenarioCheck); 6] = [
 const SEEDS: [(&str, u64, u64, SeedCheck); 5] = [
     ("core", 100, 6, |seed| is_clean(Level::Core, seed)),
     ("world", 6, 1, |seed| is_clean(Level::World, seed)),
-    ("autopilot", 6, 1, |seed| is_clean(Level::Autopilot, seed)),
+    ("autopilot", 40, 1, |seed| is_clean(Level::Autopilot, seed)),
     ("archive", 20, 2, archive_holds_what_the_cluster_had),
     ("shadow", 5, 1, members_may_join_as_shadows),
 ];

@@ -131,7 +131,11 @@ pub fn world_twice(plan: &Plan, leak: Option<Leak>) -> Verdict {
 /// [`Scenario::random`], without the knobs and actions that a plan lacks.
 #[must_use]
 pub fn draw(level: Level, seed: u64) -> Plan {
-    Plan::of(Scenario::random(level, seed))
+    Plan::of(match level {
+        // Nothing would be left of primitive steps.
+        Level::Autopilot => crate::nemesis::autopilot::draw(seed),
+        Level::Core | Level::World => Scenario::random(level, seed),
+    })
 }
 
 /// [`SeedOutcome::scenario`], without the knobs and actions that a plan lacks.

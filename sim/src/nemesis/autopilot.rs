@@ -51,7 +51,7 @@ const EPISODES: [(Episode, u64); 14] = [
     (Episode::Rollout, 500),
 ];
 
-pub(super) fn draw(seed: u64) -> Scenario {
+pub(crate) fn draw(seed: u64) -> Scenario {
     let mut random = Random::stream(seed, "autopilot");
     let drawn = EPISODES.into_iter().filter(|(_, per_mille)| random.happens(*per_mille));
     let mut episodes: Vec<Episode> = drawn.map(|(episode, _)| episode).collect();

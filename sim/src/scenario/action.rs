@@ -2,7 +2,7 @@
 
 use super::Knobs;
 use super::platform::{AUTOPILOT, CORE, EVERYWHERE, Platforms, REAL, SIMULATED, WORLD};
-use super::value::{Rights, Share, Size, Target, Value, unknown};
+use super::value::{Hosts, Rights, Share, Size, Target, Value, unknown};
 use std::fmt;
 use std::time::Duration;
 
@@ -232,6 +232,22 @@ actions! {
     /// Start a neighbour on this member's last `copy-disk`, with the flags of a move, until `heal`. The clone must
     /// not start as a member.
     StartStaleClone(of: Target) = "start-stale-clone _", on AUTOPILOT;
+    /// Kill the process of the second machine, and give it a copy of the first one's disk.
+    CloneDisk(of: Target, to: Target) = "clone-disk _ to _", on AUTOPILOT;
+    /// Give these machines the host name that the other one had at first, from their next start on. DNS stays.
+    NameHost(these: Target, like: Target) = "name-host _ as _", on AUTOPILOT;
+    /// Exchange the addresses of two machines. DNS keeps the old ones until `heal`.
+    SwapAddresses(this: Target, that: Target) = "swap-addresses _ and _", on AUTOPILOT;
+    /// Let the first machines open no connection to the second, until `heal`. They still take calls.
+    Firewall(these: Target, those: Target) = "firewall _ to _", on AUTOPILOT;
+    /// Set `--autopilot-peers`, and restart those of these machines that run.
+    SetPeers(these: Target, peers: Hosts) = "set-peers _ _", on AUTOPILOT;
+    /// Give these machines to another deployment, which has an `--autopilot-name`.
+    MakeNeighbour(these: Target) = "make-neighbour _", on AUTOPILOT;
+    /// Give these machines to another deployment, which has no name.
+    MakeUnnamedNeighbour(these: Target) = "make-unnamed-neighbour _", on AUTOPILOT;
+    /// Do the first thing that a status advises, and that applies.
+    FollowAdvice = "follow-advice", on AUTOPILOT;
 }
 
 /// The knobs that are read throughout a run, and so can be changed during it.
@@ -250,7 +266,43 @@ pub(super) const CHANGEABLE_KNOBS: [&str; 12] = [
     "compressing",
 ];
 
+/// The actions that need the knob `primitive`.
+pub(super) const PRIMITIVE_ONLY: [&str; 8] = [
+    "clone-disk",
+    "name-host",
+    "swap-addresses",
+    "firewall",
+    "set-peers",
+    "make-neighbour",
+    "make-unnamed-neighbour",
+    "follow-advice",
+];
+
+/// The spellings of the other actions that it allows.
+pub(super) const PRIMITIVE_TOO: [&str; 9] = [
+    "start _",
+    "kill _",
+    "power-off _",
+    "wipe-disk _",
+    "copy-disk _",
+    "revert-disk _",
+    "redirect-dns _ to _",
+    "toggle-autopilot _",
+    "heal",
+];
+
 impl Action {
+    /// Refuses an action that the kind of operator does not have.
+    pub(super) fn check_operator(&self, is_primitive: bool) -> Result<(), String> {
+        match (PRIMITIVE_ONLY.contains(&self.verb()), is_primitive) {
+            (true, false) => Err(format!("`{self}` needs the line `primitive 1`")),
+            (false, true) if !PRIMITIVE_TOO.contains(&self.spellings()[0]) => {
+                Err(format!("`{self}` is not a primitive step: remove the line `primitive 1`"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn parse(words: &[&str]) -> Result<Action, String> {
         let given = words.first().ok_or("an action must follow the time, as in `at 3s kill n1`")?;
         let mut usages = Vec::new();

@@ -147,6 +147,8 @@ knobs! {
     "compressing", compressing: u64 as PerMille = 0, on CORE;
     /// Whether the deployment has an `--autopilot-name`: 0 or 1.
     "named", named: u64 as u64 = 1, in 0..=1, on AUTOPILOT;
+    /// Whether the operator takes only [primitive steps](#primitive-steps) on machines: 0 or 1.
+    "primitive", primitive: u64 as u64 = 0, in 0..=1, on AUTOPILOT;
     /// Whether the members are given root's password, and so must enable authentication: 0 or 1.
     "auth", auth: u64 as u64 = 0, in 0..=1, on AUTOPILOT;
     /// Share of requests to the archive's store that fail; half of them have an effect.

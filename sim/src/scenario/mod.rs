@@ -35,7 +35,7 @@ pub use knobs::Knobs;
 pub use parse::ScenarioError;
 pub use platform::{Level, Platform};
 pub use reference::reference;
-pub use value::{Rights, Share, Size, Span, Target};
+pub use value::{Hosts, Rights, Share, Size, Span, Target};
 
 use crate::coverage::CoveragePoint;
 use crate::mutants::Mutation;

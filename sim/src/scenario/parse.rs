@@ -129,12 +129,21 @@ impl Scenario {
             Statement::Knob(knob) if knob.names[0] == "think" && self.stops_time(platform) => Err(
                 String::from("no time would pass between calls: set `think` or `delay` above 0s"),
             ),
+            Statement::Knob(knob)
+                if self.knobs.primitive > 0 && ["archive", "auth"].contains(&knob.names[0]) =>
+            {
+                Err(format!("`{}` is not supported with `primitive 1`", knob.names[0]))
+            }
             Statement::Knob(knob) if !knob.is_default(&self.knobs) => {
                 platform.check(knob.names[0], knob.platforms)
             }
             Statement::Action(at, action) => {
                 platform.check(&action.to_string(), action.platforms())?;
+                action.check_operator(self.knobs.primitive > 0)?;
                 self.check_action(*at, action)
+            }
+            Statement::Objective(objective) if self.knobs.primitive > 0 => {
+                Err(format!("`{}` is not measured with `primitive 1`", objective.name()))
             }
             Statement::Objective(objective)
                 if objective.needs_sessions() && self.knobs.sessions == 0 =>
@@ -180,6 +189,9 @@ impl Scenario {
             ));
         }
         match action {
+            Action::SetPeers(_, peers) if peers.iter().any(|host| host >= machines) => {
+                Err(format!("`members` and `spare` give only {machines} machines"))
+            }
             Action::Resize(members) if *members > machines as u64 => {
                 Err(format!("`members` and `spare` give only {machines} machines"))
             }

@@ -1,7 +1,7 @@
 //! The reference of the scenario language, generated from the parser's tables.
 
 use super::KNOBS;
-use super::action::{ACTIONS, CHANGEABLE_KNOBS};
+use super::action::{ACTIONS, CHANGEABLE_KNOBS, PRIMITIVE_ONLY, PRIMITIVE_TOO, verb};
 use super::expectation::EXPECTATIONS;
 use super::platform::{EVERYWHERE, Platforms, REAL, names};
 use crate::coverage::CoveragePoint;
@@ -15,6 +15,8 @@ pub fn reference() -> String {
         include_str!("reference.md"),
         actions = actions().join("\n"),
         changeable = code_list(CHANGEABLE_KNOBS),
+        primitive_only = code_list(PRIMITIVE_ONLY),
+        primitive_too = code_list(PRIMITIVE_TOO.map(verb)),
         expectations = expectations.join("\n"),
         real_knobs = knobs(true).join("\n"),
         simulated_knobs = knobs(false).join("\n"),

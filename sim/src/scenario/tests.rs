@@ -55,6 +55,10 @@ fn an_error_names_its_line_and_the_alternatives() {
         ("drop 5; level world", 1, "`drop` is not supported on the level world, only on: core"),
         ("level world; at 1s recover", 2, "only on: autopilot"),
         ("level autopilot; at 1s resize 4", 2, "only 3 machines"),
+        ("level autopilot; at 1s follow-advice", 2, "needs the line `primitive 1`"),
+        ("level autopilot; primitive 1; at 1s recover", 3, "not a primitive step"),
+        ("level autopilot; primitive 1; at 1s set-peers all n1,n4", 3, "only 3 machines"),
+        ("level autopilot; primitive 1; at 1s set-peers all n1,n65", 3, "such as n1,n2,n4"),
         ("at 1s set members 5", 1, "cannot be changed"),
     ] {
         let error = parse(text).expect_err(text);
@@ -77,6 +81,7 @@ fn every_spelling_of_an_action_is_printed_as_the_first() {
             ("DURATION of", "1s of"),
             ("DURATION", "2s"),
             ("MEMBERS", "n1"),
+            ("HOSTS", "n1,n3"),
             ("NUMBER", "900"),
             ("PERCENT", "5%"),
             ("SIZE", "1MiB"),

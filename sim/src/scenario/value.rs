@@ -210,6 +210,47 @@ pub enum Rights {
     Reading,
 }
 
+/// A set of host names. A machine's first host name is its own, such as `n1`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Hosts(u64);
+
+impl Hosts {
+    /// Hosts are counted from zero.
+    pub(crate) fn of(hosts: impl IntoIterator<Item = usize>) -> Hosts {
+        Hosts(hosts.into_iter().fold(0, |set, host| set | 1 << host))
+    }
+
+    pub(crate) fn contains(self, host: usize) -> bool {
+        self.0 >> host & 1 == 1
+    }
+
+    pub(crate) fn iter(self) -> impl Iterator<Item = usize> {
+        (0..u64::BITS as usize).filter(move |host| self.contains(*host))
+    }
+}
+
+impl fmt::Display for Hosts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&Vec::from_iter(self.iter().map(crate::member::name)).join(","))
+    }
+}
+
+impl Value for Hosts {
+    const PLACEHOLDER: &'static str = "HOSTS";
+
+    fn parse(word: &str) -> Result<Hosts, String> {
+        let hosts = word.split(',').map(|name| match Target::parse(name) {
+            Ok(Target::Member(number @ ..=64)) => Ok(number - 1),
+            _ => Err(format!("{word:?} is not a list of hosts such as n1,n2,n4")),
+        });
+        hosts.collect::<Result<Vec<_>, _>>().map(Hosts::of)
+    }
+
+    fn text(&self) -> String {
+        self.to_string()
+    }
+}
+
 /// The target of an action, resolved when the action is carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {

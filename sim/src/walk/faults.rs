@@ -115,6 +115,14 @@ impl Walk {
             | Action::StartClone(_)
             | Action::StartStaleClone(_)
             | Action::StartTwin(_)
+            | Action::CloneDisk(..)
+            | Action::NameHost(..)
+            | Action::SwapAddresses(..)
+            | Action::Firewall(..)
+            | Action::SetPeers(..)
+            | Action::MakeNeighbour(_)
+            | Action::MakeUnnamedNeighbour(_)
+            | Action::FollowAdvice
             | Action::StartWebServer
             | Action::StartNewHost
             | Action::StartSecondCluster

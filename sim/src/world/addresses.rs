@@ -69,6 +69,12 @@ impl Addresses {
         self.stale_names.remove(&host);
     }
 
+    /// Exchanges the addresses of two hosts. Their names stay behind.
+    pub(super) fn swap(&mut self, one: usize, other: usize) {
+        [one, other].into_iter().for_each(|host| self.misname(host, self.named(host)));
+        self.current.swap(one, other);
+    }
+
     /// Points a host's name to an address.
     pub(super) fn misname(&mut self, host: usize, address: IpAddr) {
         self.stale_names.insert(host, address);

@@ -113,6 +113,14 @@ impl World {
             | Action::StartClone(_)
             | Action::StartStaleClone(_)
             | Action::StartTwin(_)
+            | Action::CloneDisk(..)
+            | Action::NameHost(..)
+            | Action::SwapAddresses(..)
+            | Action::Firewall(..)
+            | Action::SetPeers(..)
+            | Action::MakeNeighbour(_)
+            | Action::MakeUnnamedNeighbour(_)
+            | Action::FollowAdvice
             | Action::StartWebServer
             | Action::StartNewHost
             | Action::StartSecondCluster

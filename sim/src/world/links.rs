@@ -31,6 +31,8 @@ pub(super) struct Links {
     faults: Faults,
     /// The cuts that refuse connections.
     pub(super) rejecting: BTreeSet<HostPair>,
+    /// The first host of each opens no connection to the second.
+    pub(super) firewalled: BTreeSet<HostPair>,
     /// Hosts that stay disconnected until the end.
     pub(super) isolated: BTreeSet<usize>,
     pub(super) powered_off: BTreeSet<usize>,
@@ -49,6 +51,7 @@ impl Links {
         Links {
             faults: Faults::none(knobs.machines()),
             rejecting: BTreeSet::new(),
+            firewalled: BTreeSet::new(),
             isolated: BTreeSet::new(),
             powered_off: BTreeSet::new(),
             slowdowns: BTreeMap::new(),

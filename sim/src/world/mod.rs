@@ -18,6 +18,7 @@ mod autopilot;
 mod backup;
 mod capture;
 mod clock;
+mod commands;
 mod context;
 mod corruption;
 mod disk;
@@ -32,6 +33,8 @@ mod panics;
 mod quiescence;
 mod roster;
 mod scheduler;
+#[doc(hidden)]
+pub mod site;
 mod tcp;
 mod testbed;
 mod watcher;
@@ -110,6 +113,7 @@ fn on_a_thread(
         let mut world = World::new(scenario, leak, filmed);
         prepare(&mut world);
         let lived = catch_unwind(AssertUnwindSafe(|| match world.scenario.level {
+            Level::Autopilot if world.scenario.knobs.primitive > 0 => site::simulate(&mut world),
             Level::Autopilot => autopilot::simulate(&mut world),
             Level::Core | Level::World => world.simulate(),
         }));

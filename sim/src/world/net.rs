@@ -69,11 +69,13 @@ impl Net for WorldNet {
 
     async fn connect(&self, to: &str) -> io::Result<Wire> {
         let to = self.look_up(to).await?;
-        let Some(host) = self.context.addresses.borrow().host_at(to.ip()) else {
-            // Nothing comes back from an address that nobody has.
+        let network = &self.context.network;
+        let is_open =
+            |host: &usize| !network.borrow().links().firewalled.contains(&(self.host, *host));
+        let Some(host) = self.context.addresses.borrow().host_at(to.ip()).filter(is_open) else {
+            // Nothing comes back from a firewall, or from an address that nobody has.
             return std::future::pending().await;
         };
-        let network = &self.context.network;
         let id = network.borrow_mut().connect(self.host, (host, to.port()));
         let wire = Wire::new(&self.context, id);
         poll_fn(|cx| network.borrow_mut().poll_connected(id, cx.waker())).await?;

@@ -21,6 +21,11 @@ impl Testbed for WorldNet {
         if member == self.context.neighbour_host() {
             return self.connect(&format!("{NEIGHBOUR}:{NEIGHBOUR_CLIENTS}")).await;
         }
+        if self.context.knobs.primitive > 0 {
+            // Machines may share a name, and each has clients.
+            let address = self.context.addresses.borrow().of(member);
+            return self.connect(&format!("{address}:2379")).await;
+        }
         self.connect(&format!("{}:2379", name(member))).await
     }
 

@@ -3,6 +3,7 @@
 #[macro_use]
 mod output;
 
+mod check;
 mod explore;
 mod mutants;
 mod real;
@@ -48,6 +49,8 @@ enum Command {
     Exec(real::ExecOptions),
     /// Run random scenarios, one for each seed, and save the scenarios that fail.
     Explore(ExploreOptions),
+    /// Try every sequence of an operator's primitive steps on servers with the autopilot, and save those that fail.
+    Check(check::CheckOptions),
     /// Run a scenario and print its events; or replay a member's flight recording and print the
     /// member's final state.
     Replay {
@@ -117,6 +120,7 @@ fn execute_command(command: Command) -> Result<ExitCode, String> {
         Command::Real(options) => return real::compare(&options),
         Command::Exec(options) => return real::exec(options),
         Command::Run { files, overrides } => scenarios::run(&files, &overrides),
+        Command::Check(options) => check::check_all(&options),
         Command::Explore(options) => explore::explore_all(&options),
         Command::Replay { what, look, overrides } if is_recording(&what) => {
             if overrides != Overrides::default() {

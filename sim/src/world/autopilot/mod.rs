@@ -16,7 +16,7 @@ mod neighbour;
 mod observer;
 mod operator;
 mod rollout;
-mod writer;
+pub(super) mod writer;
 
 use super::addresses::Addresses;
 use super::machine::Machine;

@@ -2,17 +2,13 @@
 
 use super::Fleet;
 use super::neighbour::NeighbourKind;
-use super::writer::origin;
-use crate::grpc_client::Connection;
 use crate::invariants::Violation;
 use crate::invariants::autopilot::{machine_at, majority};
 use crate::world::addresses::peer_url;
-use crate::world::net::{NEIGHBOUR, WorldNet};
+use crate::world::net::NEIGHBOUR;
 use keel_core::autopilot::{Peers, Wait};
 use keel_core::{Instant, NodeId};
 use keel_wire::messages::autopilot::{CONFIRM_MOVE_PATH, DetailedPage};
-use keel_wire::messages::pb::etcdserverpb as pb;
-use pb::cluster_client::ClusterClient;
 
 /// Within how many election timeouts two clusters meet, and one of them stops.
 const MEETING: u32 = 10;
@@ -50,7 +46,7 @@ impl Fleet<'_> {
         for DetailedPage { page, moved, .. } in pages {
             if moved.contains(&page.url) && !moved.iter().any(|url| url.contains(NEIGHBOUR)) {
                 self.log(&format!("-- the move to {} is confirmed", page.url));
-                self.request_recovery(machine_at(&page.url), CONFIRM_MOVE_PATH, page.cluster);
+                self.world.request_recovery(machine_at(&page.url), CONFIRM_MOVE_PATH, page.cluster);
             }
         }
         self.update_members_for(Wait::Update);
@@ -69,29 +65,14 @@ impl Fleet<'_> {
             let url =
                 self.world.context.addresses.borrow().peer_url(machine_at(&member.peer_urls[0]));
             if shown.contains(&wait(*id, url.clone()).to_string()) {
-                self.send_update(leader, *id, url);
+                self.world.send_update(leader, *id, url);
             }
         }
     }
 
     pub(super) fn update_member(&mut self, at: usize) {
         let url = peer_url(at, !self.world.context.addresses.borrow().is_renamed(at));
-        self.send_update(at, self.machine(at).id.get(), url);
-    }
-
-    fn send_update(&self, at: usize, id: NodeId, url: String) {
-        let net = WorldNet::of_clients(&self.world.context);
-        let request = pb::MemberUpdateRequest { id: id.0, peer_ur_ls: vec![url] };
-        self.world.scheduler.spawn_client(async move {
-            let Ok(connection) = Connection::open(&net, at).await else { return };
-            let result =
-                ClusterClient::with_origin(connection, origin()).member_update(request).await;
-            net.context.log_event(if result.is_ok() {
-                "the member is updated"
-            } else {
-                "the update fails"
-            });
-        });
+        self.world.send_update(at, self.machine(at).id.get(), url);
     }
 
     pub(super) fn toggle_autopilot(&mut self, at: usize) {

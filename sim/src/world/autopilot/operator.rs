@@ -5,12 +5,9 @@ use super::archive::Archive;
 use crate::invariants::autopilot::machine_at;
 use crate::invariants::copies::Holdings;
 use crate::member::name;
-use crate::world::net::{NEIGHBOUR, PEERS, WorldNet};
+use crate::world::net::NEIGHBOUR;
 use keel_core::autopilot::Wait;
-use keel_runtime_tokio::net::Net;
 use keel_wire::messages::autopilot::{RECOVER_PATH, RESTORE_COPY_PATH, StatusPage};
-use std::io;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// For how many election timeouts the operator watches before each intervention.
 pub(super) const PATIENCE: u32 = 8;
@@ -90,7 +87,7 @@ impl Fleet<'_> {
         let revision = writes.take_while(|it| holdings.has(it)).last().map_or(0, |it| it.revision);
         self.log(&format!("-- {} is asked to restore its copy with revision {revision}", name(at)));
         ledger.on_consent(at, cluster, revision);
-        self.request_recovery(at, RESTORE_COPY_PATH, number.to_string());
+        self.world.request_recovery(at, RESTORE_COPY_PATH, number.to_string());
         true
     }
 
@@ -122,27 +119,6 @@ impl Fleet<'_> {
             name(at)
         ));
         self.ledger.borrow_mut().on_consent(at, id, revision);
-        self.request_recovery(at, RECOVER_PATH, cluster);
+        self.world.request_recovery(at, RECOVER_PATH, cluster);
     }
-
-    pub(super) fn request_recovery(&self, at: usize, path: &'static str, body: String) {
-        let net = WorldNet::of_clients(&self.world.context);
-        // The operator's names are right.
-        let address = net.context.addresses.borrow().of(at);
-        self.world.scheduler.spawn_client(async move {
-            if let Ok(false) = post(&net, &format!("{address}:{PEERS}"), path, &body).await {
-                net.context.log_event(&format!("{} refuses the recovery", name(at)));
-            }
-        });
-    }
-}
-
-/// Returns whether the request is accepted.
-async fn post(net: &WorldNet, place: &str, path: &str, body: &str) -> io::Result<bool> {
-    let mut stream = net.connect(place).await?;
-    let head = format!("POST {path} HTTP/1.1\r\nhost: {place}\r\ncontent-length: {}", body.len());
-    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await?;
-    let mut status = [0; 12];
-    stream.read_exact(&mut status).await?;
-    Ok(status.ends_with(b"202"))
 }

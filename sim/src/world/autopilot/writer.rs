@@ -56,7 +56,7 @@ pub(super) async fn mark_neighbour(net: WorldNet) {
     }
 }
 
-struct KeyWriter<'a> {
+pub(in crate::world) struct KeyWriter<'a> {
     net: &'a WorldNet,
     host: usize,
     connection: Option<Connection>,
@@ -64,11 +64,11 @@ struct KeyWriter<'a> {
 }
 
 impl KeyWriter<'_> {
-    fn new(net: &WorldNet, host: usize) -> KeyWriter<'_> {
+    pub(in crate::world) fn new(net: &WorldNet, host: usize) -> KeyWriter<'_> {
         KeyWriter { net, host, connection: None, token: None }
     }
 
-    async fn put(&mut self, key: &Bytes) -> Result<pb::ResponseHeader, Code> {
+    pub(in crate::world) async fn put(&mut self, key: &Bytes) -> Result<pb::ResponseHeader, Code> {
         if !self.connection.as_ref().is_some_and(Connection::is_open) {
             // A token is only good for the cluster that has issued it.
             self.token = None;
@@ -110,6 +110,6 @@ async fn log_in(connection: Connection) -> Option<AsciiMetadataValue> {
     response.ok()?.into_inner().token.parse().ok()
 }
 
-pub(super) fn origin() -> Uri {
+pub(in crate::world) fn origin() -> Uri {
     Uri::from_static("http://keel")
 }
