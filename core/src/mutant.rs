@@ -349,6 +349,12 @@ mutants! {
     RestoresLiveArchive: "New hosts restore an archive that their deployment is still writing.",
     BackupEvictsSource: "A restored cluster counts the members of its backup as removed.",
     CopyPassesForMove: "A member runs at a new peer URL that no operator has confirmed.",
+    KeepsLostId: "A member that has lost its files comes back under its old id.",
+    LastCallerWins: "A peer URL belongs to whichever machine has called last.",
+    IgnoresCallers: "Empty hosts bootstrap while a member that they cannot call back calls them.",
+    ClonePassesForMove: "Copies in another deployment keep the cluster's id.",
+    LeavesBeforeSuccessor: "A voter that restarts during a move is removed before a new host has its place.",
+    MoveNeedsNewestLog: "A moved member that has missed a write cannot complete a quorum.",
 
     // The archive's format.
     CompressesBesideOlderMember: "The archive is compressed although a member cannot read that.",

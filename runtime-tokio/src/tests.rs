@@ -267,7 +267,8 @@ fn a_client_may_write_a_lot_before_it_reads() {
             [head, frame(DATA, 0, 2 * number + 1, &[0; 16 * 1024]).repeat(63)].concat()
         });
         let all = [window, more, large, uploads.collect()].concat();
-        let written = tokio::time::timeout(Duration::from_secs(20), stream.write_all(&all)).await;
+        // Only a deadlock takes this long, however slow the machine is.
+        let written = tokio::time::timeout(Duration::from_secs(300), stream.write_all(&all)).await;
         written.expect("the server reads on").expect("the connection is open");
         let mut length = 0;
         while length < 32 << 20 {

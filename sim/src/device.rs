@@ -211,6 +211,7 @@ pub struct Device {
     pub note: Option<String>,
     /// The times of the member's starts, which are replaced at once.
     pub(crate) start_times: String,
+    pub(crate) deployment_stamp: Option<u64>,
     pub(crate) quarantine: DeviceQuarantine,
     /// Whether allocations fail.
     pub full: bool,
@@ -295,6 +296,7 @@ impl Device {
             && let Some(copy) = self.quarantine.take(number)
         {
             (self.files, self.etcds) = (copy.files, copy.etcds);
+            self.deployment_stamp = copy.deployment_stamp;
             self.share_usage();
         }
     }

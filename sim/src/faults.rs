@@ -87,8 +87,6 @@ impl LinkFaults {
 pub(crate) struct MemberFaults {
     /// Whether an action has ended its process, or given it a reason to end, since its last start.
     pub(crate) may_be_down: bool,
-    /// It was killed to get a new peer URL, and does not vote there before an operator agrees.
-    pub(crate) is_moving: bool,
     pub(crate) paused_until: Instant,
     pub(crate) throttle: Option<CpuThrottle>,
     pub(crate) sync_delay: Duration,
@@ -163,11 +161,6 @@ impl Faults {
         self.links[from][to]
     }
 
-    /// Every member runs at the URL that its cluster lists.
-    pub(crate) fn end_moves(&mut self) {
-        self.members.iter_mut().for_each(|it| it.is_moving = false);
-    }
-
     /// Ends all faults but [`Action::IsolateForever`].
     pub(crate) fn clear(&mut self) {
         self.heal();
@@ -188,13 +181,12 @@ impl Faults {
             }
         };
         match resolved.action {
-            Action::Kill(_) | Action::Stop(_) | Action::PowerOff(_) => {
+            Action::Kill(_) | Action::Rename(_) | Action::Stop(_) | Action::PowerOff(_) => {
                 members(&|it| it.may_be_down = true)
             }
             Action::Start(_) => members(&|it| {
                 (it.may_be_down, it.least_disk_size) = (it.is_disk_full, it.disk_size)
             }),
-            Action::Rename(_) => members(&|it| it.is_moving = true),
             Action::Pause(_, time) => members(&|it| it.paused_until = now.after(time)),
             Action::ThrottleCpu(_, runs, period) => {
                 members(&|it| it.throttle = Some(CpuThrottle { since: now, runs, period }));

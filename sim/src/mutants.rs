@@ -73,6 +73,12 @@ pub fn detect(mutant: Mutation, seeds: impl IntoIterator<Item = u64>) -> Detecti
         | Mutation::RestoresLiveArchive
         | Mutation::BackupEvictsSource
         | Mutation::CopyPassesForMove
+        | Mutation::KeepsLostId
+        | Mutation::LastCallerWins
+        | Mutation::IgnoresCallers
+        | Mutation::ClonePassesForMove
+        | Mutation::LeavesBeforeSuccessor
+        | Mutation::MoveNeedsNewestLog
         | Mutation::ServesBeforeAuth
         | Mutation::DeclarationNeverLapses => Level::Autopilot,
         _ => Level::Core,

@@ -6,7 +6,7 @@ use keel_sim::world::world_twice;
 
 /// No invariant forbids two clusters after a recovery, since they may be cut off from each other.
 #[test]
-fn of_two_clusters_that_meet_the_smaller_one_stops_serving() {
+fn of_two_clusters_that_meet_the_sole_voter_stops_serving() {
     let text = include_str!("../scenarios/autopilot/two_recovered_clusters_meet.txt");
     let events = Scenario::parse(text).expect("it is valid").run().event_log;
     let waits: Vec<_> = events.iter().filter(|it| it.contains("two clusters")).collect();

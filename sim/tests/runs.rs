@@ -37,6 +37,14 @@ const SEEDS: [(&str, u64, u64, SeedCheck); 5] = [
     ("shadow", 5, 1, members_may_join_as_shadows),
 ];
 
+/// The searches of all sequences of primitive steps.
+const CHECKS: [(&str, &[&str]); 4] = [
+    ("serving", &["--depth=2"]),
+    ("serving_unnamed", &["--depth=1", "--unnamed"]),
+    ("empty", &["--depth=1", "--empty"]),
+    ("empty_unnamed", &["--depth=2", "--empty", "--unnamed"]),
+];
+
 /// Of how many mutants that few seeds find one is in the sample.
 const MUTANT_SAMPLE: u64 = 8;
 
@@ -75,6 +83,10 @@ fn main() -> ExitCode {
             let trial = Trial::test(format!("seed::{group}::{seed}"), move || check(seed));
             trial.with_ignored_flag(seed > sample)
         }));
+    }
+    for (name, flags) in CHECKS {
+        let trial = Trial::test(format!("check::{name}"), move || sequences_pass(flags));
+        trials.push(trial.with_ignored_flag(true));
     }
     let harmful = Mutation::ALL.iter().filter(|it| why_harmless(**it).is_none());
     trials.extend(harmful.map(|&mutant| {
@@ -179,6 +191,15 @@ fn members_may_join_as_shadows(nth: u64) -> Verdict {
 
 fn keeps_the_invariants(scenario: &Scenario) -> Verdict {
     scenario.run().violation.map_or(Ok(()), |why| Err(format!("{why}\n{scenario}").into()))
+}
+
+/// In a process of its own, because the search forks.
+fn sequences_pass(flags: &[&str]) -> Verdict {
+    let failures = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("check{}", flags.concat()));
+    let mut simulator = Command::new(env!("CARGO_BIN_EXE_keel-sim"));
+    let output = simulator.arg("check").args(flags).arg("--save").arg(failures).output()?;
+    let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
+    if output.status.success() { Ok(()) } else { Err(printed.into()) }
 }
 
 fn no_guard_is_rare() -> Verdict {

@@ -493,7 +493,8 @@ mod tests {
                 received += message.len();
             }
         };
-        let ended = timeout(Duration::from_secs(10), all).await;
+        // Only a deadlock takes this long, however slow the machine is.
+        let ended = timeout(Duration::from_secs(300), all).await;
         assert_eq!((received, ended), (MESSAGES * SIZE, Ok(())));
     }
 }

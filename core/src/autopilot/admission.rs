@@ -8,12 +8,12 @@
 //!
 //! A voter that has lost its files comes back under a new id. Its old machine may boot again with those files, and
 //! only the removal of the old id keeps that from voting beside its replacement. A leader without the autopilot
-//! removes nobody, so under such a leader the member is repaired under its old id.
+//! removes nobody, so under such a leader the member proposes both changes itself.
 
 use super::location::locate;
 use super::{MemberStage, Report, Survey, Wait, wait_for_leader};
 use crate::members::{Cluster, Member};
-use crate::startup::{Evidence, Past};
+use crate::startup::{Evidence, Past, has_served};
 use crate::types::NodeId;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -24,7 +24,7 @@ use alloc::vec::Vec;
 pub enum Admission {
     /// It asks again later.
     Wait(Wait),
-    /// Its id was removed before it could be used: it draws another one.
+    /// Its id was removed or taken before it could be used: it draws another one.
     DrawId,
     /// The cluster lists its id: it copies the state of a member that knows so.
     Join {
@@ -35,8 +35,7 @@ pub enum Admission {
         /// The cluster's id.
         cluster: u64,
     },
-    /// The cluster has a voter at its URL, and a leader that cannot replace it: it is
-    /// [repaired](crate::node::repaired) as that voter.
+    /// The cluster has a voter at its URL, and a leader that does not replace it: the member does that itself.
     Repair {
         /// The voter's id.
         id: NodeId,
@@ -81,7 +80,10 @@ impl Bootstrap {
 /// with `may_found_alone`, since nobody can tell its member that it has lost a volume.
 #[must_use]
 pub fn admission(id: NodeId, survey: &Survey, may_found_alone: bool) -> Admission {
-    if survey.knows_removed(id).is_some() {
+    // Its directory may be a copy of one that has joined under this id.
+    let mut entries = survey.running().filter_map(|(_, it)| it.cluster.members.get(&id));
+    let is_taken = entries.any(|it| has_served(it) || !it.peer_urls.contains(&survey.me));
+    if is_taken || survey.knows_removed(id).is_some() {
         return Admission::DrawId;
     }
     let join = joins(id, survey).into_iter().next();
@@ -125,21 +127,14 @@ fn rejoin(survey: &Survey) -> Result<Admission, Wait> {
         let is_declared = survey.own().declared.contains(&survey.me);
         return Err(if is_declared { Wait::Admission } else { Wait::Undeclared });
     };
-    if !leader_lacks_autopilot(survey) {
+    if !leader_lacks_autopilot(survey) && !mutant!(KeepsLostId) {
         return Err(Wait::Replacement(survey.me.clone()));
     }
-    let tells_term = |member| {
-        let report = survey.at(member);
-        report.is_some_and(|it| it.running().is_none_or(|it| it.cluster.id == cluster.id))
-    };
-    match cluster.voters().find(|(_, member)| !tells_term(member)) {
-        Some((_, silent)) => Err(Wait::Silent(silent.peer_urls.clone())),
-        None => Ok(Admission::Repair { id, cluster: cluster.clone() }),
-    }
+    Ok(Admission::Repair { id, cluster: cluster.clone() })
 }
 
 /// Members without the autopilot name no leader, so all the others must name one of them.
-fn leader_lacks_autopilot(survey: &Survey) -> bool {
+pub(crate) fn leader_lacks_autopilot(survey: &Survey) -> bool {
     let (without, with): (Vec<_>, Vec<_>) =
         survey.running().partition(|(url, _)| survey.reports[*url].declared.is_empty());
     with.iter().all(|(_, follower)| without.iter().any(|(_, it)| it.id == follower.leader))

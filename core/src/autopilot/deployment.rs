@@ -38,6 +38,13 @@ impl Deployment {
         self.is_named
     }
 
+    /// What a data directory remembers of the deployment in which it has last run.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stamp(&self) -> u64 {
+        if self.is_named { crate::archive::digest(&self.name).max(1) } else { 0 }
+    }
+
     /// Whether a peer belongs to another deployment, so that its answer counts as silence. Each report comes with
     /// its peer URL. etcd and earlier releases state no deployment.
     #[doc(hidden)]
@@ -55,11 +62,9 @@ impl Deployment {
             let by_peer = fellows.and_then(|(_, it)| it.lists_at(own.id, me));
             by_peer.or(own.lists_at(own.id, me)) == Some(false)
         });
-        // Raft counts on a listed member anyway, so a rolling restart can set or change the name. A clone must
-        // recognize its original.
-        let is_listed = fellows.is_some_and(|(own, it)| {
-            own.lists_at(it.id, url) == Some(true) && (!has_moved || it.id == own.id)
-        });
+        // Raft counts on a listed member anyway, so a rolling restart can set or change the name.
+        let is_listed =
+            !has_moved && fellows.is_some_and(|(own, it)| own.lists_at(it.id, url) == Some(true));
         if is_listed || mutant!(StrangerCounts) {
             return false;
         }
@@ -81,6 +86,11 @@ impl Deployment {
         };
         // A cloned volume lists the URLs of its source, so a list counts only at one of these.
         let known = report.declared.iter().chain(listed(report).filter(|_| is_ours(url)));
+        if self.is_named || stated.is_some_and(Deployment::is_named) {
+            // No single address draws a named deployment into another one.
+            let mut shared = known.chain([url]).filter(|it| is_ours(it));
+            return shared.next().is_none_or(|first| shared.all(|it| it == first));
+        }
         let mut others = known.filter(|it| *it != url).peekable();
         if others.peek().is_none() { !is_ours(url) } else { !others.any(is_ours) }
     }

@@ -75,17 +75,27 @@ pub fn wait_for_leader(survey: &Survey) -> Wait {
     if informed.leader != NodeId::NONE || is_majority(&runs) {
         return Wait::Election;
     }
-    // Stale copies lack committed entries, and would outvote a member that has them.
-    let is_current = |id| locate(survey, id).is_some_and(|(_, it)| it.last.1 >= informed.applied);
+    // Each majority has all committed entries. One that lacks any consists of stale copies.
+    let is_behind = |id| locate(survey, id).is_some_and(|(_, it)| it.last.1 < informed.applied);
+    let answers =
+        |id| locate(survey, id).is_some() && !(mutant!(MoveNeedsNewestLog) && is_behind(id));
     let found = cluster.members.keys().filter_map(|id| locate(survey, *id));
     let moved = found.filter(|it| is_unconfirmed(informed, *it)).map(|(url, _)| url.clone());
-    if is_majority(&is_current) { Wait::Confirmation(moved.collect()) } else { Wait::Quorum }
+    match is_majority(&answers) && !is_majority(&is_behind) {
+        true => Wait::Confirmation(moved.collect()),
+        false => Wait::Quorum,
+    }
 }
 
 /// The URL of the member whose log is the newest by raft's rule, if the majority is lost: no member knows a
 /// leader, those that run cannot elect one, and none is recovering the cluster or has done so.
 #[must_use]
 pub fn best_survivor(survey: &Survey) -> Option<&String> {
+    newest_log(survey).filter(|_| wait_for_leader(survey) == Wait::Quorum)
+}
+
+/// The member with the newest log, unless its cluster already has a successor.
+pub(super) fn newest_log(survey: &Survey) -> Option<&String> {
     if survey
         .own()
         .running()
@@ -93,8 +103,7 @@ pub fn best_survivor(survey: &Survey) -> Option<&String> {
     {
         return None;
     }
-    let cluster =
-        &survey.best_informed().filter(|_| wait_for_leader(survey) == Wait::Quorum)?.cluster;
+    let cluster = &survey.best_informed()?.cluster;
     // A removed member waits for a quorum to confirm that, and takes no request for a recovery.
     let is_member = |it: &Running| it.cluster.id == cluster.id && !cluster.removed.contains(&it.id);
     let has_autopilot = |url: &String| !survey.reports[url].declared.is_empty();

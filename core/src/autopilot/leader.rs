@@ -1,8 +1,8 @@
 //! What the leader does to bring the membership to its declaration.
 
-use super::location::locate;
+use super::location::{is_unconfirmed, locate};
 use super::{
-    DesiredMembership, Health, MemberStage, Peers, Report, Running, Survey, Wait, majority,
+    DesiredMembership, Health, MemberStage, Peers, Report, Running, Signs, Survey, Wait, majority,
     wait_for_leader,
 };
 use crate::members::{Cluster, Member};
@@ -14,7 +14,7 @@ use core::time::Duration;
 
 /// For how many election timeouts a silent member holds up a change: a scale-down that drops it, its replacement,
 /// or as a learner the next member's join.
-const SILENCE_PATIENCE: u32 = 60;
+pub(super) const SILENCE_PATIENCE: u32 = 60;
 
 /// For how many election timeouts a drained member waits for its removal.
 const REMOVAL_PATIENCE: u32 = 10;
@@ -32,7 +32,9 @@ pub struct Autopilot {
     health: Health,
     /// The members that would be healthy, but say that they cannot help to commit. They may still have clients.
     sick: BTreeSet<NodeId>,
-    /// Since when members have not answered.
+    /// The members that call, and cannot be called back.
+    unreached: Peers,
+    /// Since when members have neither answered nor called.
     silent_since: BTreeMap<NodeId, Instant>,
     /// The different flags among those who answer, and since when there have been just these.
     flags: (BTreeSet<Peers>, Instant),
@@ -79,6 +81,7 @@ impl Autopilot {
             committed: Index(0),
             health: Health::default(),
             sick: BTreeSet::new(),
+            unreached: Peers::new(),
             silent_since: BTreeMap::new(),
             flags: (BTreeSet::new(), Instant(0)),
             recovering: BTreeMap::new(),
@@ -101,23 +104,26 @@ impl Autopilot {
 
     /// Takes in a survey. Every member does so, with each of its surveys.
     pub fn observe(&mut self, now: Instant, survey: &Survey) {
-        self.observe_with_sick(now, survey, &Peers::new());
+        self.observe_with(now, survey, &Signs::default());
     }
 
-    /// The same, with the URLs of the members that do not count for the quorum.
+    /// The same, with what else the survey has shown.
     #[doc(hidden)]
-    pub fn observe_with_sick(&mut self, now: Instant, survey: &Survey, sick: &Peers) {
+    pub fn observe_with(&mut self, now: Instant, survey: &Survey, signs: &Signs) {
         let informed = survey.best_informed();
         let committed = informed.map(|it| it.commit).unwrap_or_default();
         // Indexes begin anew with a cluster.
         self.health = Health::of(survey, self.committed.min(committed));
-        self.sick = self.health.exclude(survey, sick);
+        self.sick = self.health.exclude(survey, &signs.sick);
+        self.unreached.clone_from(&signs.unreached);
         self.committed = committed;
         let members = informed.into_iter().flat_map(|it| &it.cluster.members);
         let silent =
             members.filter(|(id, it)| survey.at(it).is_none() && locate(survey, **id).is_none());
         let since = |id| self.silent_since.get(&id).copied().unwrap_or(now);
-        self.silent_since = silent.map(|(id, _)| (*id, since(*id))).collect();
+        let calls = |it: &Member| it.peer_urls.iter().any(|url| signs.unreached.contains(url));
+        self.silent_since =
+            silent.map(|(id, it)| (*id, if calls(it) { now } else { since(*id) })).collect();
         let flags = survey.reports.values().map(|it| it.declared.clone()).collect();
         if self.flags.0 != flags {
             self.flags = (flags, now);
@@ -185,7 +191,8 @@ impl Autopilot {
             let present = DesiredMembership::of_members(cluster, &survey.own().declared);
             return Some(Step::Declare(present.next(cluster.id, survey, false).unwrap_or(present)));
         };
-        let has_waited = self.is_over(now, self.flags.1, SILENCE_PATIENCE);
+        let last_change = self.silent_since.values().copied().fold(self.flags.1, Instant::max);
+        let has_waited = self.is_over(now, last_change, SILENCE_PATIENCE);
         let decision = Decision { autopilot: self, me: me.id, cluster, declaration, survey };
         if let Some(next) = decision.reassign_place(now) {
             return Some(Step::Declare(next));
@@ -203,10 +210,11 @@ impl Autopilot {
     }
 }
 
-/// Whether the process at a member's place says that it is not that member any more.
+/// Whether the process at a member's place says that it is not that member any more, and the member has not moved.
 fn is_lost(survey: &Survey, id: NodeId, member: &Member) -> bool {
     let stage = survey.at(member).map(|report| &report.stage);
     matches!(stage, Some(MemberStage::Empty { id: drawn, .. }) if *drawn != id)
+        && locate(survey, id).is_none()
 }
 
 /// What one decision rests on.
@@ -224,7 +232,7 @@ impl Decision<'_> {
             return Step::Wait(Wait::Healthy);
         }
         self.remove_useless(now)
-            .or_else(|| self.grow())
+            .or_else(|| self.grow(now))
             .or_else(|| self.shrink())
             .unwrap_or_else(|| self.wait().map_or(Step::Rest, Step::Wait))
     }
@@ -286,7 +294,12 @@ impl Decision<'_> {
                 .filter(|url| !survey.reports.contains_key(*url));
             let old = match stage {
                 MemberStage::Running(it) if holder(new) == Some(it.id) => {
-                    dropped.find(|url| holder(url).is_none_or(|id| id == it.id))
+                    // An empty process at its old URL has no claim to its place.
+                    let is_vacant = |url: &&String| {
+                        survey.reports.get(*url).and_then(Report::running).is_none()
+                    };
+                    let mut vacant = declaration.peers.difference(declared).filter(is_vacant);
+                    vacant.find(|url| holder(url).is_none_or(|id| id == it.id))
                 }
                 MemberStage::Empty { .. } if declared.len() == declaration.peers.len() => {
                     let additions = || declared.difference(&declaration.peers);
@@ -312,24 +325,29 @@ impl Decision<'_> {
         useless.find_map(|(id, member)| {
             let why = match self.declaration.includes(member) {
                 true => self.must_rejoin(now, *id, member).then_some(Removal::Lost)?,
-                false if !member.learner && self.may_be_moving(now, *id) => return None,
+                false if !member.learner && !self.is_superseded(now, *id, member) => return None,
                 false => Removal::Undeclared,
             };
             Some(Step::Remove(*id, why))
         })
     }
 
-    /// Whether a voter that is not desired at its listed URL may only be changing its URL. The list, the desired
-    /// membership and the flags learn of that in any order.
-    fn may_be_moving(&self, now: Instant, id: NodeId) -> bool {
-        let Decision { cluster, declaration, survey, .. } = *self;
-        let may_be_its = |url| match survey.reports.get(url).map(|it| &it.stage) {
-            Some(MemberStage::Empty { .. }) => false,
-            Some(MemberStage::Running(it)) => it.id == id || !cluster.members.contains_key(&it.id),
-            Some(MemberStage::Damaged | MemberStage::Recovering) | None => true,
-        };
-        self.unlisted().any(may_be_its)
-            || declaration.is_disputed(cluster.id, survey) && !self.is_dead(now, id)
+    /// Whether the cluster can do without a voter that is neither desired nor healthy. Until others have all desired
+    /// places, it may only be restarting: at a new URL, or because the change is being reverted.
+    fn is_superseded(&self, now: Instant, id: NodeId, member: &Member) -> bool {
+        let occupant = |url| self.survey.reports.get(url).and_then(Report::running);
+        let are_places_taken =
+            self.unlisted().all(|url| occupant(url).is_some_and(|it| self.is_healthy(it.id)));
+        is_lost(self.survey, id, member)
+            || self.is_complete()
+            || are_places_taken && (self.is_dead(now, id) || mutant!(LeavesBeforeSuccessor))
+    }
+
+    /// Whether it is settled who stays, and all of those vote.
+    fn is_complete(&self) -> bool {
+        self.learners().next().is_none()
+            && self.unlisted().next().is_none()
+            && !self.declaration.is_disputed(self.cluster.id, self.survey)
     }
 
     fn is_dead(&self, now: Instant, id: NodeId) -> bool {
@@ -341,23 +359,30 @@ impl Decision<'_> {
         let is_lost = is_lost(self.survey, id, member);
         if member.learner {
             // A cluster takes one learner by default, and no write depends on a learner's copy.
-            return is_lost || self.is_dead(now, id) && self.add_learner().is_some();
+            return is_lost || self.is_dead(now, id) && self.add_learner(now).is_some();
         }
         // Members of earlier releases repair themselves under their old ids.
         let stage = self.survey.at(member).map(|report| &report.stage);
         let is_fetching = matches!(stage, Some(MemberStage::Empty { is_fetching: true, .. }));
-        is_lost && !is_fetching
+        is_lost && !is_fetching && !mutant!(KeepsLostId)
     }
 
     /// Takes one new member at a time from learner to voter.
-    fn grow(&self) -> Option<Step> {
+    fn grow(&self, now: Instant) -> Option<Step> {
         match self.learners().next() {
             Some(_) => self.learners().find(|id| self.is_healthy(*id)).map(Step::Promote),
-            None => self.add_learner(),
+            None => self.add_learner(now),
         }
     }
 
-    fn add_learner(&self) -> Option<Step> {
+    fn add_learner(&self, now: Instant) -> Option<Step> {
+        // After `member update`, the URL that looks free is the place of a member that has yet to restart.
+        let mut undesired = self.cluster.voters().filter(|(_, it)| !self.declaration.includes(it));
+        if undesired
+            .any(|(id, _)| self.autopilot.silent_since.contains_key(&id) && !self.is_dead(now, id))
+        {
+            return None;
+        }
         self.unlisted().find_map(|url| match self.survey.reports.get(url)?.stage {
             MemberStage::Empty { id, .. } => {
                 let is_free = !self.cluster.members.contains_key(&id);
@@ -385,14 +410,11 @@ impl Decision<'_> {
 
     /// A voter that is not declared, when it is settled who stays, all of those vote, and a quorum of them is healthy.
     fn next_to_leave(&self) -> Option<(NodeId, &Member)> {
-        let is_complete = self.learners().next().is_none()
-            && self.unlisted().next().is_none()
-            && !self.declaration.is_disputed(self.cluster.id, self.survey);
         let healthy = self.staying().filter(|id| self.is_healthy(*id)).count();
         let undeclared = self.cluster.voters().filter(|(_, it)| !self.declaration.includes(it));
         // The sick go first: a smaller cluster might need them for its quorum.
         let leaving = undeclared.min_by_key(|(id, _)| !self.autopilot.sick.contains(id));
-        leaving.filter(|_| is_complete && healthy >= majority(self.staying().count()))
+        leaving.filter(|_| self.is_complete() && healthy >= majority(self.staying().count()))
     }
 
     fn staying(&self) -> impl Iterator<Item = NodeId> {
@@ -403,6 +425,11 @@ impl Decision<'_> {
     fn wait(&self) -> Option<Wait> {
         let url = |member: &Member| member.peer_urls.join(",");
         let unwell = self.cluster.members.iter().find(|(id, _)| !self.is_healthy(**id));
+        if let Some((me, (id, _))) = self.survey.own().running().zip(unwell)
+            && let Some((url, _)) = locate(self.survey, *id).filter(|it| is_unconfirmed(me, *it))
+        {
+            return Some(Wait::Update(*id, url.clone()));
+        }
         let absent = unwell.map(|(_, member)| (url(member), self.survey.at(member)));
         let unlisted = self.unlisted().map(|url| (url.clone(), self.survey.reports.get(url)));
         // Silent URLs come last: a new host cannot find a leader that has yet to move to its listed URL.
@@ -411,6 +438,8 @@ impl Decision<'_> {
             return self.declaration.pending(self.cluster.id, self.survey);
         };
         Some(match report.map(|report| &report.stage) {
+            None if self.autopilot.unreached.contains(&url) => Wait::Unreached(url),
+            None if self.is_dropped(&url) => Wait::Departure(url),
             None => Wait::Silent([url].into()),
             Some(MemberStage::Running(it)) if it.cluster.id != self.cluster.id => {
                 Wait::Foreign(url)
@@ -418,6 +447,16 @@ impl Decision<'_> {
             Some(MemberStage::Running(it)) if self.is_healthy(it.id) => Wait::Restart(url),
             Some(_) => Wait::CatchUp(url),
         })
+    }
+
+    /// Whether the leader's flags ask for a smaller cluster without the member at these URLs.
+    fn is_dropped(&self, urls: &str) -> bool {
+        let declared = &self.survey.own().declared;
+        let is_listed = |url| self.cluster.members.values().any(|it| it.peer_urls.contains(url));
+        let is_growing = self.survey.reports.values().any(|it| it.declared.len() > declared.len());
+        !is_growing
+            && declared.iter().all(is_listed)
+            && !urls.split(',').any(|url| declared.contains(url))
     }
 
     fn is_healthy(&self, id: NodeId) -> bool {

@@ -3,10 +3,9 @@
 //! A stale copy of a volume has the same id, and nothing tells it from a move while its original is silent. So a
 //! member starts only where its cluster lists it, which `member update` changes. Without a leader the list cannot
 //! change, and an operator confirms the move instead. That holds for one start, so no later copy inherits it.
+//! Files of another deployment cannot be confirmed: they become a cluster only by a recovery, with new ids.
 
-use super::{
-    DesiredMembership, MemberStage, Peers, Report, Running, Survey, Wait, wait_for_leader,
-};
+use super::{DesiredMembership, MemberStage, Peers, Report, Running, Signs, Survey, Wait};
 use crate::types::{Index, NodeId};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -14,26 +13,34 @@ use alloc::vec::Vec;
 
 /// What a member that starts waits for, if it may be a copy of one that runs elsewhere.
 #[must_use]
-pub fn wait_for_place(survey: &Survey, is_confirmed: bool) -> Option<Wait> {
+pub fn wait_for_place(survey: &Survey, signs: &Signs, is_confirmed: bool) -> Option<Wait> {
     let (me, own, informed) = (&survey.me, survey.own().running()?, survey.best_informed()?);
-    let others = || survey.fellows(own).filter(|(url, _)| *url != me);
-    let mut twins = others().filter(|(_, it)| it.id == own.id);
-    let lists_me = |it: &Running| it.lists_at(own.id, me);
-    // A member without the autopilot does not tell how recent its list is.
-    let is_listed = lists_me(informed).or(lists_me(own)) != Some(false)
-        || others()
-            .any(|(url, it)| survey.reports[url].declared.is_empty() && lists_me(it) == Some(true));
+    let mut twins = survey.fellows(own).filter(|(url, it)| *url != me && it.id == own.id);
     let has_no_peers = informed.cluster.members.len() == 1 && survey.own().declared.iter().eq([me]);
-    if is_listed || has_no_peers {
+    if is_at_listed_url(survey) || has_no_peers && !signs.is_clone(survey) {
         return twins.any(|(_, it)| it.leader != NodeId::NONE).then_some(Wait::Misplaced);
     }
-    match wait_for_leader(survey) {
+    match signs.wait_for_leader(survey) {
+        Wait::Clone => Some(Wait::Clone),
         _ if twins.next().is_some() => Some(Wait::Misplaced),
         _ if is_confirmed || mutant!(CopyPassesForMove) => None,
         Wait::Election => Some(Wait::Update(own.id, me.clone())),
         Wait::Quorum => Some(Wait::Misplaced),
         wait => Some(wait),
     }
+}
+
+/// False if the cluster lists the member that has made the survey elsewhere.
+pub(super) fn is_at_listed_url(survey: &Survey) -> bool {
+    let Some((own, informed)) = survey.own().running().zip(survey.best_informed()) else {
+        return true;
+    };
+    let lists_me = |it: &Running| it.lists_at(own.id, &survey.me);
+    // A member without the autopilot does not tell how recent its list is.
+    let mut undated =
+        survey.fellows(own).filter(|(url, _)| survey.reports[*url].declared.is_empty());
+    lists_me(informed).or(lists_me(own)) != Some(false)
+        || undated.any(|(_, it)| lists_me(it) == Some(true))
 }
 
 /// Whether a member waits at a URL that the `informed` one does not list. It reports a commit index once it runs.
@@ -89,6 +96,8 @@ pub struct Routes {
     declared: Peers,
     /// Where members have last answered.
     found: BTreeMap<NodeId, String>,
+    /// The same for those that have answered the last survey with the autopilot.
+    present: BTreeMap<NodeId, String>,
 }
 
 impl Routes {
@@ -105,7 +114,16 @@ impl Routes {
             }
             MemberStage::Damaged | MemberStage::Recovering => None,
         };
-        self.found.extend(survey.reports.iter().filter_map(place));
+        self.present = survey.reports.iter().filter_map(place).collect();
+        self.found.extend(self.present.clone());
+        self.present.retain(|_, url| !survey.reports[url].declared.is_empty());
+    }
+
+    /// Whether raft's messages from a sender with these URLs are a copy's, since its member answers elsewhere.
+    /// Clones that earlier releases have made share all ids with their source.
+    #[must_use]
+    pub fn is_impostor(&self, id: NodeId, urls: &[String]) -> bool {
+        !urls.is_empty() && self.present.get(&id).is_some_and(|url| !urls.contains(url))
     }
 
     /// The URLs to try for a member that is `listed` at these.

@@ -6,20 +6,21 @@
 //!                                          └─► Health      anybody: the failures that the cluster can take
 //! ```
 //!
-//! 1. A member is its id in a named deployment, wherever it runs (`deployment`, `location`).
-//! 2. Nothing starts empty or from a backup while the deployment may live (`admission`). If two of its clusters
-//!    meet all the same, one stops serving (`split`).
-//! 3. Only its cluster's log, damage or an operator's command takes a member's files away (`standing`).
+//! 1. Whoever has lost its files is a new member (`admission`).
+//! 2. Silence proves nothing, and neither does one message (`claims`, `signs`, `standing`).
+//! 3. A copy becomes a cluster only by an operator's command, and with a new cluster id (`deployment`, `location`).
+//! 4. In doubt, a member waits and names the way out (`split`, `wait`).
 //!
 //! An empty directory draws a member id and keeps it durably until it has a state. So a cluster that lists this
 //! id has never had a vote or an acknowledgement of that member, and one that lists another id at the same URL
-//! has lost a volume there. No decision rests on silence.
+//! has lost a volume there.
 //!
 //! Raft keeps the data safe through all changes. What is decided here keeps the quorum, and keeps a second
 //! cluster from being bootstrapped.
 
 mod admission;
 mod bootstrap;
+mod claims;
 mod compat;
 mod deployment;
 mod desired_membership;
@@ -29,17 +30,20 @@ mod location;
 mod quarantine;
 mod report;
 mod settings;
+mod signs;
 mod split;
 mod standing;
 #[cfg(test)]
 mod tests;
 mod wait;
 
-pub(crate) use admission::joins;
 pub use admission::{Admission, Bootstrap, Origin, admission};
+pub(crate) use admission::{joins, leader_lacks_autopilot};
 #[doc(hidden)]
 pub use bootstrap::Descent;
 pub use bootstrap::{REVISION_BUMP, empty_state, first_state, revision_bump, successor};
+#[doc(hidden)]
+pub use claims::{Claim, ClaimStage, Claims, Contest};
 #[allow(deprecated, reason = "programs that use it are told")]
 pub use compat::{Declaration, Founding, founded};
 pub use deployment::Deployment;
@@ -53,15 +57,17 @@ pub use quarantine::{CopyLabel, QuarantineReason, may_restore_copy};
 pub use report::{MemberStage, Report, Running, Survey};
 #[doc(hidden)]
 pub use settings::{AuthSetupStep, MemberSettings, PeerSettings};
+#[doc(hidden)]
+pub use signs::Signs;
 pub(crate) use split::{ahead_of_own_log, rival_at_start};
 #[doc(hidden)]
 pub use split::{must_yield, rival_to_report};
-pub(crate) use standing::has_replacement;
 #[doc(hidden)]
 pub use standing::{RecoveryWatch, Standing};
+pub(crate) use standing::{has_replacement, upholds_contradiction};
 pub use wait::Wait;
 
 /// The quorum of a number of voters.
-fn majority(voters: usize) -> usize {
+pub(crate) fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }

@@ -45,6 +45,10 @@ const NAMES: [(QuarantineReason, &str); 9] = [
 ];
 
 impl QuarantineReason {
+    pub(crate) fn named(name: &str) -> Option<QuarantineReason> {
+        NAMES.iter().find(|(_, it)| *it == name).map(|(reason, _)| *reason)
+    }
+
     /// Its name on the disk and for operators.
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -96,7 +100,7 @@ impl CopyLabel {
             return None;
         };
         let label = CopyLabel {
-            reason: NAMES.iter().find(|(_, name)| *name == reason)?.0,
+            reason: QuarantineReason::named(reason)?,
             cluster: u64::from_str_radix(cluster, 16).ok()?,
             last: (Term(term.parse().ok()?), Index(index.parse().ok()?)),
             successor: u64::from_str_radix(successor, 16).ok()?,

@@ -135,21 +135,6 @@ impl Survey {
         }
     }
 
-    /// By URL, the listed members that have answered there themselves. Another machine that claims such a URL, as
-    /// a replaced one does when it boots again, is not dialled in their place.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn occupants(&self) -> BTreeMap<String, NodeId> {
-        let informed = self.best_informed();
-        let occupant = |(url, report): (&String, &Report)| match report.stage {
-            MemberStage::Running(Running { id, .. }) | MemberStage::Empty { id, .. } => {
-                informed?.lists_at(id, url)?.then(|| (url.clone(), id))
-            }
-            MemberStage::Damaged | MemberStage::Recovering => None,
-        };
-        self.reports.iter().filter_map(occupant).collect()
-    }
-
     /// The URL of a member that knows that the one that has asked, with this id, was removed: from its cluster,
     /// or with its cluster by a recovery that has made a new one.
     #[must_use]

@@ -37,7 +37,7 @@ pub(crate) fn rival_at_start(
     let rival = rivals(survey, own).find(|(url, it)| {
         // A sole voter needs nobody to serve, so a claim to its place is enough to stop it.
         let is_stopped = it.leader == NodeId::NONE && quorum(it) == 1 && lists(own, *url);
-        let can_serve = live_voters(survey, it) >= quorum(it) && !is_stopped;
+        let can_serve = has_quorum(survey, it) && !is_stopped;
         is_sole_voter && lists(it, &survey.me) || can_serve && outranks(survey, it, own)
     });
     let remains = |url: &String| match survey.reports.get(url).map(|it| &it.stage) {
@@ -73,37 +73,32 @@ struct Precedence {
     is_source: bool,
     /// A key may have been written to it. A new store has revision 1, and 0 is unknown.
     has_data: bool,
-    /// The flags of one of its members name the other one's hosts in place of its own. A smaller cluster
-    /// that says so is rather a stray host that was told to join.
-    is_moving_in: bool,
-    live_voters: usize,
-    /// They name one of those hosts at all.
-    has_claim: bool,
+    /// It has several voters. The word of a sole one stops no such cluster.
+    has_peers: bool,
 }
 
 impl Precedence {
     fn of(survey: &Survey, member: &Running, other: &Running) -> Precedence {
-        let declares = |at: &String, hosts| {
-            survey.fellows(hosts).any(|(url, _)| survey.reports[at].declared.contains(url))
-        };
-        let claimants = || survey.fellows(member).filter(|(at, _)| declares(at, other));
         Precedence {
             is_ordered: [Descent::Recovery, Descent::NamedRestore]
                 .into_iter()
                 .any(|by| descends(member, other, by)),
             is_source: descends(other, member, Descent::AutomaticRestore),
             has_data: survey.fellows(member).any(|(_, it)| it.revision != 1),
-            is_moving_in: quorum(member) >= quorum(other)
-                && claimants().any(|(at, _)| !declares(at, member)),
-            live_voters: live_voters(survey, member),
-            has_claim: claimants().next().is_some(),
+            has_peers: quorum(member) > 1,
         }
     }
 }
 
-/// In a tie each outranks the other, so both stop.
+/// In a tie each outranks the other, so neither serves beside the other until the operator has chosen.
 fn outranks(survey: &Survey, member: &Running, other: &Running) -> bool {
     Precedence::of(survey, member, other) >= Precedence::of(survey, other, member)
+}
+
+/// Whether the flags of any member of one cluster name a host of another.
+fn names_hosts(survey: &Survey, member: &Running, other: &Running) -> bool {
+    let mut flags = survey.fellows(member).map(|(at, _)| &survey.reports[at].declared);
+    flags.any(|declared| survey.fellows(other).any(|(url, _)| declared.contains(url)))
 }
 
 pub(super) fn descends(new: &Running, old: &Running, by: Descent) -> bool {
@@ -112,11 +107,11 @@ pub(super) fn descends(new: &Running, old: &Running, by: Descent) -> bool {
         .any(|id| new.cluster.removed.contains(&by.mark(id)))
 }
 
-/// The voters of a member's cluster that answer. A leader stands for a quorum, whoever has missed this survey.
-fn live_voters(survey: &Survey, member: &Running) -> usize {
+/// Whether a member's cluster has a leader, or enough of its voters answer to elect one.
+fn has_quorum(survey: &Survey, member: &Running) -> bool {
     let answers = |id| survey.fellows(member).any(|(_, it)| it.id == id);
-    let answering = member.cluster.voters().filter(|(id, _)| answers(*id)).count();
-    if member.leader == NodeId::NONE { answering } else { answering.max(quorum(member)) }
+    member.leader != NodeId::NONE
+        || member.cluster.voters().filter(|(id, _)| answers(*id)).count() >= quorum(member)
 }
 
 fn quorum(member: &Running) -> usize {
@@ -134,6 +129,7 @@ fn rivals<'a>(
     survey.running().filter(|(_, it)| it.cluster.id != own.cluster.id).filter(move |(_, it)| {
         let [ours, theirs] = [Precedence::of(survey, own, it), Precedence::of(survey, it, own)];
         let is_settled = replaces(own, it) && (ours.is_ordered || it.leader == NodeId::NONE);
-        !is_settled && [ours, theirs].iter().any(|it| it.is_ordered || it.is_source || it.has_claim)
+        let is_related = [ours, theirs].iter().any(|it| it.is_ordered || it.is_source);
+        !is_settled && (is_related || names_hosts(survey, own, it) || names_hosts(survey, it, own))
     })
 }

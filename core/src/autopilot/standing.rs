@@ -119,6 +119,23 @@ impl RecoveryWatch {
     }
 }
 
+/// Judges a message in the name of `accuser` that has contradicted a member's log. It may have been a clone's, so it
+/// holds only if that member answers as the leader. `None` until that or the opposite is known: with a peer that lags,
+/// an old copy could elect a leader that lacks acknowledged writes.
+pub(crate) fn upholds_contradiction(survey: &Survey, accuser: NodeId) -> Option<bool> {
+    let own = survey.own().running()?;
+    let others = || survey.fellows(own).filter(|(_, it)| it.id != own.id);
+    // A sole voter has taken itself for the leader.
+    let is_accuser = |it: &Running| [it.id, own.id].contains(&accuser);
+    let leaders = others().filter(|(url, it)| survey.leads(url, it.id));
+    let knows_no_more =
+        |it: &Running| it.id == accuser && it.leader == NodeId::NONE && it.last <= own.last;
+    leaders
+        .map(|(_, it)| is_accuser(it))
+        .max()
+        .or(others().any(|(_, it)| knows_no_more(it)).then_some(false))
+}
+
 /// Whether a live quorum can give a state to the member that has made the survey.
 pub(crate) fn has_replacement(survey: &Survey) -> bool {
     live_quorum(survey, |_, _| true).is_some()

@@ -6,6 +6,7 @@
 //! `=0` means that it runs without the autopilot.
 
 mod advice;
+mod claims;
 mod desired;
 mod hosts;
 mod location;
@@ -102,7 +103,7 @@ fn a_member_without_a_state_founds_joins_or_is_repaired() {
         ("lost leader=0 voter", 1, 3, "repair as 1"),
         ("lost leader=0 voter=0", 1, 3, "repair as 1"),
         ("lost leader=0 voter voter lost", 1, 5, "repair as 1"),
-        ("lost leader=0 voter voter gone", 1, 5, "waiting for m5 to answer"),
+        ("lost leader=0 voter voter gone", 1, 5, "repair as 1"),
         ("lost leader voter voter gone", 1, 5, "waiting for the leader to replace"),
         ("lost lost voter", 1, 3, "waiting for a quorum"),
         ("lost leader voter+foreign", 1, 3, "waiting for an operator"),
@@ -140,10 +141,20 @@ fn a_cluster_that_has_had_data_never_starts_empty_by_itself() {
 fn step(places: &str, size: u64, seconds: u64) -> String {
     let (survey, mut autopilot) = (survey(places, 1, size), Autopilot::new(Duration::from_secs(1)));
     let now = Instant(0).after(Duration::from_secs(seconds));
-    let sick = (1..).zip(places.split(' ')).filter(|(_, words)| words.contains("+sick"));
-    let sick = sick.map(|(place, _)| url(place)).collect();
-    autopilot.observe_with_sick(Instant(0), &survey, &sick);
-    autopilot.observe_with_sick(now, &survey, &sick);
+    let places_with = |word| {
+        (1..)
+            .zip(places.split(' '))
+            .filter(|(_, it)| it.contains(word))
+            .map(|(place, _)| url(place))
+            .collect()
+    };
+    let signs = Signs {
+        sick: places_with("+sick"),
+        unreached: places_with("+calling"),
+        ..Signs::default()
+    };
+    autopilot.observe_with(Instant(0), &survey, &signs);
+    autopilot.observe_with(now, &survey, &signs);
     let declaration = DesiredMembership { peers: peers(size), ..DesiredMembership::default() };
     match autopilot.lead(now, &survey, Some(&declaration)).expect("it leads") {
         Step::Wait(wait) => wait.to_string(),
@@ -173,6 +184,10 @@ fn the_leader_takes_one_step_that_keeps_the_quorum() {
         ("leader voter voter voter voter", 3, 0, "waiting for m4 to drain its clients"),
         ("leader voter voter voter+drained voter", 3, 0, "remove 4: Undeclared"),
         ("leader voter voter voter gone", 3, 0, "remove 5: Undeclared"),
+        // Its successor does not vote yet, so it may be restarting with its old flags.
+        ("leader voter learner+added gone", 3, 59, "waiting for m4 to leave"),
+        ("leader voter learner+added gone", 3, 60, "remove 4: Undeclared"),
+        ("leader voter learner+added gone+calling", 3, 9999, "waiting for m4, which has called"),
         ("leader gone gone voter voter", 3, 0, "waiting for m2 to answer"),
         ("leader gone voter+behind", 1, 0, "waiting for a quorum of the voters"),
         ("leader voter voter+sick", 3, 9999, "waiting for m3 to catch up"),
@@ -317,8 +332,12 @@ fn of_two_volumes_of_one_member_that_at_its_url_counts() {
 }
 
 #[test]
-fn a_url_is_occupied_while_the_member_that_is_listed_there_answers() {
-    let occupants = survey("leader voter learner+added lost gone empty", 1, 6).occupants();
-    let expected = [(1, 1), (2, 2), (3, DRAWN + 3)].map(|(place, id)| (url(place), NodeId(id)));
-    assert_eq!(occupants, expected.into());
+fn a_copy_of_an_empty_directory_does_not_join_under_its_originals_id() {
+    let (mut survey, id) = (survey("leader voter voter+added empty", 4, 4), NodeId(DRAWN + 3));
+    assert_eq!(admission(id, &survey, false), Admission::DrawId, "it is listed elsewhere");
+    survey.me = url(3);
+    assert!(matches!(admission(id, &survey, false), Admission::Join { .. }));
+    let listed = running_at(&mut survey, 1).cluster.members.entry(id).or_default();
+    listed.client_urls.push("client".into());
+    assert_eq!(admission(id, &survey, false), Admission::DrawId, "it has served");
 }

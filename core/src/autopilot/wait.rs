@@ -66,8 +66,16 @@ pub enum Wait {
     Update(NodeId, String),
     /// The cluster has a quorum only with the members that wait at these new URLs.
     Confirmation(Vec<String>),
-    /// All who answer are empty, but this member of a cluster has called, and cannot be called back.
+    /// This member of a cluster has called, and cannot be called back.
     Unreached(String),
+    /// The machine at this address had the member's URL a moment ago.
+    Predecessor(String),
+    /// The machines at these addresses claim this URL, and the first one holds it.
+    Twins(String, [String; 2]),
+    /// The member's files were copied from another deployment.
+    Clone,
+    /// This member is silent, and the flags drop it.
+    Departure(String),
 }
 
 impl fmt::Display for Wait {
@@ -108,7 +116,8 @@ impl fmt::Display for Wait {
             ),
             Wait::Admission => f.write_str(
                 "the leader to add this member: replacing a dead one takes 60 election timeouts, so restart no \
-                 other member meanwhile; if all are healthy, give them the same --autopilot-peers",
+                 other member meanwhile; if all are healthy, give them the same --autopilot-peers; under a leader \
+                 without the autopilot, run `etcdctl member add`",
             ),
             Wait::Rollout([(one, size), (other, other_size)]) if size == other_size => write!(
                 f,
@@ -164,8 +173,27 @@ impl fmt::Display for Wait {
             ),
             Wait::Unreached(url) => write!(
                 f,
-                "{url}, which has called as a member of a cluster, but cannot be called back: let this host reach \
-                 that URL, or restart this member if that cluster is gone for good"
+                "{url}, which has called as a member of a cluster, but cannot be called back: let all hosts reach \
+                 that URL; if that member is unwanted, stop it, and restart this one if it still waits"
+            ),
+            Wait::Predecessor(machine) => write!(
+                f,
+                "the last machine with this peer URL ({machine}) to fall silent: that takes seconds"
+            ),
+            Wait::Twins(url, [holder, other]) => write!(
+                f,
+                "an operator: two machines claim {url}, {holder} and {other}, of which the second waits; stop the \
+                 unwanted machine; if that is the first, restart the second, without its data if the first has served"
+            ),
+            Wait::Clone => f.write_str(
+                "an operator: these files come from another deployment; to make a separate cluster of them, run \
+                 `etcdctl autopilot recover --lost`; if the members have only moved, start them with their former \
+                 --autopilot-name",
+            ),
+            Wait::Departure(url) => write!(
+                f,
+                "{url} to leave: it is removed after 60 election timeouts of silence if all others have the new \
+                 --autopilot-peers, or at once by `etcdctl member remove`"
             ),
             Wait::Misplaced => f.write_str(
                 "its cluster to list this member at its new peer URL: if it has moved, put that URL into \
@@ -181,7 +209,8 @@ impl fmt::Display for Wait {
             Wait::Confirmation(urls) => write!(
                 f,
                 "confirmation that members have moved to {}: if so, run `etcdctl autopilot recover --moved`; if \
-                 they are copies, stop them and start the originals",
+                 they are copies, stop them and start the originals, or make a separate cluster of them \
+                 under another --autopilot-name with `recover --lost`",
                 urls.join(", ")
             ),
             Wait::Restart(url) => write!(

@@ -1,5 +1,6 @@
-//! Repair of a member that lost its data and rejoins with the same id.
+//! The first state of a member that copies it from a peer. Under a new id, as our servers use one, it needs no terms.
 //!
+//! A program may keep the id of a member that has lost its data only if the earlier process is gone for good.
 //! It may have lost its vote, the promise of that vote not to accept entries from older leaders,
 //! and entries that a leader counts as durable here. So the member stays out of its cluster until
 //!

@@ -1,7 +1,7 @@
 //! The inputs, outputs and transitions of the machine.
 
-use super::{AskedPeer, Backup, BackupListing, StartStage};
-use crate::autopilot::{MemberStage, Peers, QuarantineReason, Survey};
+use super::{AskedPeer, Backup, BackupListing, RejoinProposal, StartStage};
+use crate::autopilot::{MemberStage, QuarantineReason, Signs, Survey};
 use crate::members::{Cluster, Member};
 use crate::types::{NodeId, Term};
 use alloc::collections::BTreeMap;
@@ -23,6 +23,10 @@ pub enum StartAction {
     Enroll,
     /// List the archive, and the source to restore.
     CheckArchive,
+    /// Send a membership change to a peer.
+    Propose(RejoinProposal),
+    /// Have peers count the member as silent, or no longer.
+    Withdraw(bool),
     /// Get a state, without changing the member's files.
     Fetch(StateSource),
     /// Write that state.
@@ -59,7 +63,7 @@ pub enum StateSource {
     Recover { id: NodeId, cluster: u64 },
     /// Any committed state of one peer, for a member that has never run.
     Join { id: NodeId, cluster: u64, peer: NodeId, url: String },
-    /// The state and the terms that a [repair](crate::node::repaired) needs.
+    /// The same from any voter of this cluster, which may run etcd.
     Repair { id: NodeId, cluster: Cluster },
 }
 
@@ -118,10 +122,7 @@ pub enum StartEvent {
         survey: Survey,
         /// Whether every peer that knows this member has had time to call it.
         has_listened: bool,
-        /// The peers that have lately called as members of a cluster.
-        callers: Peers,
-        /// Where other deployments have answered.
-        strangers: Peers,
+        signs: Signs,
     },
     /// The member's id, and its entry in a peer's list.
     Enrolled(NodeId, Option<Member>),
@@ -181,11 +182,13 @@ pub const TRANSITIONS: [(StartPhase, &[&str]); 8] = [
     (StartPhase::Opening, &["inspect", "read", "import"]),
     (StartPhase::Resuming, &["discard", "record", "unquarantine", "settle", "inspect"]),
     (StartPhase::Probing, &["announce", "ask", "wait", "enroll"]),
-    (StartPhase::Repairing, &["announce", "ask", "wait", "repair", "quarantine", "install", "settle", "read"]),
+    (StartPhase::Repairing, &[
+        "announce", "ask", "wait", "record", "propose", "repair", "quarantine", "install", "settle", "read",
+    ]),
     (StartPhase::Vetting, &["ask", "announce", "wait"]),
     (StartPhase::Vacant, &[
         "record", "quarantine", "announce", "ask", "wait", "check-archive", "bootstrap", "restore", "join", "repair",
-        "install", "settle", "read",
+        "propose", "install", "settle", "read",
     ]),
     (StartPhase::Recovering, &["announce", "recover", "record", "quarantine", "install", "settle", "read"]),
     (StartPhase::Ending, &["settle", "run", "refuse"]),
@@ -213,7 +216,8 @@ impl StartAction {
             StartAction::Quarantine(_) => "quarantine",
             StartAction::Unquarantine(_) => "unquarantine",
             StartAction::Discard => "discard",
-            StartAction::Announce(_) => "announce",
+            StartAction::Propose(_) => "propose",
+            StartAction::Announce(_) | StartAction::Withdraw(_) => "announce",
             StartAction::Warn(..) => "warn",
             StartAction::Wait(_) => "wait",
             StartAction::Run(_) => "run",

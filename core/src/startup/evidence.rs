@@ -126,6 +126,12 @@ impl InitialFlags {
             || listed.is_some_and(|me| same_urls(&member.peer_urls, &me.peer_urls))
     }
 
+    /// The peer URLs that this member advertises, or else has in `--initial-cluster`.
+    pub(super) fn urls(&self, is_advertised: bool) -> &[String] {
+        let listed = self.cluster.members.get(&self.me).filter(|_| !is_advertised);
+        listed.map_or(&self.advertised, |me| &me.peer_urls)
+    }
+
     /// Finds this member in the list that knows of most client URLs: others may lag.
     pub(super) fn find_me<'a>(
         &self,
@@ -201,6 +207,6 @@ pub fn same_urls(one: &[String], other: &[String]) -> bool {
 }
 
 /// A member publishes its client URLs before it serves.
-fn has_served(member: &Member) -> bool {
+pub(crate) fn has_served(member: &Member) -> bool {
     !member.client_urls.is_empty()
 }

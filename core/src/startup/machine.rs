@@ -1,8 +1,10 @@
 //! The decisions. Each one plans the actions up to the next question; a failure drops the rest of the plan.
 
+mod repair;
+
 use super::StartAction::{
     self, Announce, Ask, CheckArchive, Discard, Enroll, Fetch, Import, Inspect, Install,
-    Quarantine, Read, Record, Refuse, Run, Unquarantine, Wait, Warn,
+    Quarantine, Read, Record, Refuse, Run, Unquarantine, Wait, Warn, Withdraw,
 };
 use super::StartPhase::{
     self, Ending, Opening, Probing, Recovering, Repairing, Resuming, Vacant, Vetting,
@@ -11,13 +13,13 @@ use super::backoff::Backoff;
 use super::restore::manual_restore_wait;
 use super::{
     AskedPeer, BackupListing, DirContents, Evidence, FileDamage, FoundMember, InitialFlags,
-    InitialMode, Past, RestorePolicy, StartEvent, StartRefusal, StartStage, StateSource,
-    TRANSITIONS, Vacancy,
+    InitialMode, Past, RejoinProposal, RestorePolicy, StartEvent, StartRefusal, StartStage,
+    StateSource, TRANSITIONS, Vacancy,
 };
 use crate::autopilot::{
-    self, Admission, Bootstrap, MemberStage, Peers, QuarantineReason, Standing, Survey, admission,
-    ahead_of_own_log, best_survivor, has_replacement, joins, may_restore_copy, rival_at_start,
-    wait_for_leader, wait_for_place,
+    self, Admission, Bootstrap, Contest, MemberStage, Peers, QuarantineReason, Signs, Standing,
+    Survey, admission, ahead_of_own_log, has_replacement, joins, leader_lacks_autopilot,
+    may_restore_copy, rival_at_start, upholds_contradiction, wait_for_place,
 };
 use crate::rng::Rng;
 use crate::types::{NodeId, Term};
@@ -37,6 +39,9 @@ const UNREADABLE: &str = "the imported files do not read back: check the data di
 const REMOVED: &str = "this member was removed from its cluster: it quarantines its files";
 const REPLACED: &str = "this member's cluster was replaced by a recovery: it quarantines its \
                         files, which may hold writes that the new cluster lacks";
+const CONTRADICTED: &str = "waiting for a leader, since a message has shown this member's log to be an old \
+                            copy: start the other members; only if their data is lost, run `etcdctl autopilot \
+                            recover`, at another survivor if there is one";
 const INTERRUPTED: &str = "a recovery was interrupted; ask for it again if it is needed";
 
 /// What the operator has told a member.
@@ -77,14 +82,21 @@ pub struct StartMachine {
     holders: Peers,
     /// The members of a cluster that have called, and have not answered since, as behind a firewall.
     unreached: Peers,
+    /// Those of the last survey.
+    signs: Signs,
+    /// What it waits for since it has met another machine in its place. That one may have voted since, so its
+    /// silence takes nothing back.
+    withdrawal: Option<String>,
+    /// The last membership change that it has proposed.
+    proposed: Option<RejoinProposal>,
     /// Why the files wait for a replacement.
     defect: Option<(QuarantineReason, String)>,
     member: FoundMember,
     voted_until: Term,
     /// The peers' agreement to bootstrap, while the archive is checked.
     agreement: Option<Bootstrap>,
-    /// How often it has begun to copy a state.
-    join_attempts: usize,
+    /// How often it has chosen a peer to ask for a state or a change.
+    turns: usize,
     backoff: Backoff,
 }
 
@@ -108,11 +120,14 @@ impl StartMachine {
             rival: None,
             holders: Peers::new(),
             unreached: Peers::new(),
+            signs: Signs::default(),
+            withdrawal: None,
+            proposed: None,
             defect: None,
             member: FoundMember::default(),
             voted_until: Term::default(),
             agreement: None,
-            join_attempts: 0,
+            turns: 0,
             backoff: Backoff::default(),
         }
     }
@@ -147,10 +162,17 @@ impl StartMachine {
             StartEvent::Damaged(damage) => self.on_damage(damage),
             StartEvent::Reports(peers) if self.phase == Probing => self.probe(&peers),
             StartEvent::Reports(peers) => self.repair_from(&peers),
-            StartEvent::Surveyed { survey, has_listened, callers, strangers } => {
-                self.unreached.extend(callers);
+            StartEvent::Surveyed { survey, has_listened, signs } => {
                 self.unreached
-                    .retain(|url| !survey.reports.contains_key(url) && !strangers.contains(url));
+                    .extend(signs.callers.iter().filter(|_| !mutant!(IgnoresCallers)).cloned());
+                self.unreached.retain(|url| {
+                    !survey.reports.contains_key(url) && !signs.strangers.contains(url)
+                });
+                let earlier = core::mem::replace(&mut self.signs, signs);
+                // Only an answer ends a contest. A member that needs peers loses nothing by waiting for one.
+                if survey.reports.len() == 1 && !self.member.is_sole_voter {
+                    self.signs.contests = earlier.contests;
+                }
                 self.on_survey(&survey, has_listened);
             }
             StartEvent::Enrolled(id, entry) => match Evidence::of_entry(entry.as_ref()).past() {
@@ -170,8 +192,13 @@ impl StartMachine {
             |(phase, names): &(_, &[_])| *phase == self.phase && names.contains(&action.name());
         debug_assert!(matches!(action, Warn(..)) || TRANSITIONS.iter().any(lists), "{action:?}");
         let is_void = match self.stage {
-            StartStage::Settled | StartStage::Yielded | StartStage::Consent { .. } => false,
-            StartStage::Repairing | StartStage::Unquarantining { .. } => true,
+            StartStage::Settled
+            | StartStage::Yielded
+            | StartStage::Contradicted { .. }
+            | StartStage::Consent { .. } => false,
+            StartStage::Repairing
+            | StartStage::Rejoining(_)
+            | StartStage::Unquarantining { .. } => true,
             StartStage::Vacant(Vacancy { has_void_files, .. })
             | StartStage::Recovering { has_void_files } => has_void_files,
         };
@@ -230,12 +257,19 @@ impl StartMachine {
                 );
             }
             StartStage::Repairing if has_autopilot => self.retire(None),
-            StartStage::Repairing => self.repair_or(StartRefusal::RepairUnfinished),
+            StartStage::Rejoining(it) if has_autopilot => {
+                self.vacate(Vacancy::after_member(it.id), None)
+            }
+            StartStage::Repairing | StartStage::Rejoining(_) => {
+                self.repair_or(StartRefusal::RepairUnfinished)
+            }
             StartStage::Vacant(it) if it.has_void_files || is_empty => self.vacate(it, None),
             StartStage::Yielded if !has_autopilot => {
                 self.enter(Resuming, [Record(StartStage::Settled), Inspect]);
             }
-            StartStage::Settled | StartStage::Yielded if has_autopilot && is_empty => {
+            StartStage::Settled | StartStage::Yielded | StartStage::Contradicted { .. }
+                if has_autopilot && is_empty =>
+            {
                 let id = self.draw_id();
                 self.vacate(Vacancy { id, has_served: false, has_void_files: false }, None);
             }
@@ -243,9 +277,10 @@ impl StartMachine {
                 self.open_without_log()
             }
             // An operator may have put files into a vacant directory.
-            StartStage::Settled | StartStage::Yielded | StartStage::Vacant(_) => {
-                self.enter(Opening, [Read])
-            }
+            StartStage::Settled
+            | StartStage::Yielded
+            | StartStage::Contradicted { .. }
+            | StartStage::Vacant(_) => self.enter(Opening, [Read]),
         }
     }
 
@@ -306,7 +341,10 @@ impl StartMachine {
             (Repairing, None) if has_replacement(survey) => self.retire(defect),
             (Repairing, None) => {
                 let (_, why) = self.defect.as_ref().expect("a repair has a cause");
-                self.wait(format!("{}; this member cannot start: {why}", wait_for_leader(survey)));
+                self.wait(format!(
+                    "{}; this member cannot start: {why}",
+                    self.signs.wait_for_leader(survey)
+                ));
             }
             _ => self.seek_admission(survey, has_listened),
         }
@@ -315,6 +353,12 @@ impl StartMachine {
     fn vet(&mut self, survey: &Survey, has_listened: bool) {
         if let Some(reason) = manual_restore_wait(survey) {
             return self.wait_with_files(survey, reason);
+        }
+        if let StartStage::Contradicted { by, reason } = self.stage
+            && upholds_contradiction(survey, by) == Some(true)
+        {
+            self.warn("this member is quarantining its files", "reason", reason.name());
+            return self.retire(Some(reason));
         }
         if let Some(peer) = ahead_of_own_log(survey).filter(|_| self.member.is_sole_voter) {
             // It would elect itself, and begin a second history.
@@ -364,10 +408,18 @@ impl StartMachine {
 
     fn use_files(&mut self, survey: &Survey, has_listened: bool) {
         self.rival = rival_at_start(survey, self.member.is_sole_voter, self.rival.take());
-        let recovers = self.has_consent && best_survivor(survey) == Some(&survey.me);
-        if self.rival.is_some() || self.stage == StartStage::Yielded && !has_listened {
+        let recovers = self.has_consent && self.signs.best_survivor(survey) == Some(&survey.me);
+        if let Some(wait) = self.wait_for_holder(self.signs.twin(self.member.id).cloned()) {
+            self.wait_with_files(survey, wait);
+        } else if let StartStage::Contradicted { by, .. } = self.stage
+            && upholds_contradiction(survey, by).is_none()
+            && !recovers
+        {
+            self.plan.push_back(Withdraw(true));
+            self.wait_with_files(survey, CONTRADICTED);
+        } else if self.rival.is_some() || self.stage == StartStage::Yielded && !has_listened {
             self.wait_with_files(survey, autopilot::Wait::TwoClusters);
-        } else if let Some(wait) = wait_for_place(survey, self.is_move_confirmed)
+        } else if let Some(wait) = wait_for_place(survey, &self.signs, self.is_move_confirmed)
             && !recovers
         {
             self.wait_with_files(survey, wait);
@@ -384,10 +436,23 @@ impl StartMachine {
         }
     }
 
+    /// What it waits for if it loses a contest for its place, or has ever lost a proven one.
+    fn wait_for_holder(&mut self, contest: Option<Contest>) -> Option<String> {
+        let reason = contest.as_ref().map(|it| it.wait().to_string());
+        if self.withdrawal.is_none() && contest.is_some_and(|it| it.is_proven) {
+            self.withdrawal.clone_from(&reason);
+            self.plan.push_back(Withdraw(true));
+        }
+        self.withdrawal.clone().or(reason)
+    }
+
     /// Makes a new cluster of the files that were read, which `clearing` takes out of its way.
     fn recover(&mut self, clearing: impl IntoIterator<Item = StartAction>) {
         let source = StateSource::Recover { id: self.draw_id(), cluster: self.draw_id().0 };
-        self.enter(Recovering, [Announce(Some(MemberStage::Recovering)), Fetch(source)]);
+        self.enter(
+            Recovering,
+            [Withdraw(false), Announce(Some(MemberStage::Recovering)), Fetch(source)],
+        );
         self.plan.extend(clearing.into_iter().chain(INSTALLATION));
     }
 
@@ -428,20 +493,6 @@ impl StartMachine {
         self.enter(Repairing, [Announce(Some(MemberStage::Damaged)), Ask]);
     }
 
-    fn repair_from(&mut self, peers: &[AskedPeer]) {
-        let lists = || peers.iter().filter_map(|(_, report)| report.as_ref()?.list.as_ref());
-        if let Some((id, cluster)) = self.flags.initial.find_me(lists()) {
-            let source = StateSource::Repair { id, cluster: cluster.clone() };
-            self.plan.extend([Fetch(source), Quarantine(None)].into_iter().chain(INSTALLATION));
-        } else if lists().all(|list| list.members.is_empty()) {
-            self.wait("no other initial member with data answers");
-        } else if peers.iter().all(|(_, report)| report.is_some()) {
-            self.refuse(StartRefusal::NotListed);
-        } else {
-            self.wait("those that answer list no member with this one's peer URLs");
-        }
-    }
-
     /// Gives up the member in the directory.
     fn retire(&mut self, reason: Option<QuarantineReason>) {
         let id = self.draw_id();
@@ -454,7 +505,8 @@ impl StartMachine {
             assert!(vacancy.has_void_files, "files that count stay in their place");
             self.plan.extend([record_vacancy(vacancy, true), Quarantine(reason)]);
         }
-        self.enter(Vacant, [record_vacancy(vacancy, false), announce(vacancy, false), Ask]);
+        let claim = Withdraw(self.withdrawal.is_some());
+        self.enter(Vacant, [record_vacancy(vacancy, false), claim, announce(vacancy, false), Ask]);
     }
 
     fn seek_admission(&mut self, survey: &Survey, has_listened: bool) {
@@ -469,6 +521,21 @@ impl StartMachine {
         {
             admission = Admission::Wait(autopilot::Wait::Unreached(caller.clone()));
         }
+        if admission == Admission::Wait(autopilot::Wait::Quorum) {
+            admission = Admission::Wait(self.signs.wait_for_leader(survey));
+        }
+        // Once the cluster lists its id, only a copy of its directory can dispute its place.
+        let is_listed = matches!(admission, Admission::Join { .. });
+        let contest =
+            self.signs.twin(vacancy.id).or(self.signs.contests.first().filter(|_| !is_listed));
+        let reason = match contest.cloned() {
+            // A new host succeeds the holder once that is dead. A replaced one must not take its place back.
+            Some(it) if !vacancy.has_served => Some(it.wait().to_string()),
+            contest => self.wait_for_holder(contest),
+        };
+        if let Some(reason) = reason.filter(|_| admission != Admission::DrawId) {
+            return self.wait(reason);
+        }
         if matches!(admission, Admission::Wait(_) | Admission::DrawId) {
             self.backoff = Backoff::default();
         } else if let Some(reason) = self.backoff.skip() {
@@ -477,11 +544,21 @@ impl StartMachine {
         if let Admission::Join { .. } = admission {
             // A source may refuse for good, as one does whose state is corrupt, so they take turns.
             let mut all = joins(vacancy.id, survey);
-            admission = all.swap_remove(self.join_attempts % all.len());
-            self.join_attempts += 1;
+            admission = all.swap_remove(self.turns % all.len());
+            self.turns += 1;
         }
         match admission {
-            Admission::Wait(wait) => self.wait(wait),
+            Admission::Wait(wait) => match self.proposed.clone() {
+                // Its old id is removed.
+                Some(last)
+                    if wait == autopilot::Wait::Admission
+                        && last.rejoin.id == vacancy.id
+                        && leader_lacks_autopilot(survey) =>
+                {
+                    self.replace_self(survey, last.rejoin.cluster, &last.urls);
+                }
+                _ => self.wait(wait),
+            },
             Admission::DrawId => {
                 let id = self.draw_id();
                 self.vacate(Vacancy { id, ..vacancy }, None);
@@ -495,7 +572,12 @@ impl StartMachine {
             Admission::Join { from: url, source: peer, cluster } => {
                 self.fill(StateSource::Join { id: vacancy.id, cluster, peer, url });
             }
-            Admission::Repair { id, cluster } => self.fill(StateSource::Repair { id, cluster }),
+            Admission::Repair { id, cluster } if mutant!(KeepsLostId) => {
+                self.fill(StateSource::Repair { id, cluster })
+            }
+            Admission::Repair { id, cluster } => {
+                self.replace_self(survey, cluster.id, &cluster.members[&id].peer_urls)
+            }
         }
     }
 

@@ -16,6 +16,7 @@ mod action;
 mod backoff;
 mod evidence;
 mod machine;
+mod rejoin;
 mod restore;
 mod stage;
 #[cfg(test)]
@@ -26,8 +27,9 @@ pub use action::{
     StateSource, TRANSITIONS, Transition,
 };
 pub use evidence::{AskedPeer, InitialFlags, InitialMode, ListReport, LogState, same_urls};
-pub(crate) use evidence::{Evidence, Past};
+pub(crate) use evidence::{Evidence, Past, has_served};
 pub use machine::{StartFlags, StartMachine};
+pub use rejoin::{Rejoin, RejoinProposal};
 pub use restore::{
     ArchivedCluster, ArchivedSpan, Backup, BackupListing, BackupPlace, RestorePoint, RestorePolicy,
     RestoreRequest, RestoreWait,

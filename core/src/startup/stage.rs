@@ -1,5 +1,7 @@
 //! The stage record: what one start must tell the next. A running member has none.
 
+use super::Rejoin;
+use crate::autopilot::QuarantineReason;
 use crate::types::NodeId;
 use alloc::format;
 use alloc::string::String;
@@ -12,8 +14,12 @@ pub enum StartStage {
     Settled,
     /// The same, but their member has stopped serving for another cluster, which its flags may not name.
     Yielded,
+    /// The same, unless this member upholds the message that has contradicted their log.
+    Contradicted { by: NodeId, reason: QuarantineReason },
     /// None: a quarantine has begun, and no complete state has followed.
     Repairing,
+    /// None: a member without the autopilot is replacing its id.
+    Rejoining(Rejoin),
     /// The member has no state, and has drawn an id.
     Vacant(Vacancy),
     /// The member stopped `at` this Unix time, since an operator asked it to recover its cluster: from its files, or
@@ -53,6 +59,12 @@ impl StartStage {
             StartStage::Vacant(Vacancy { id, has_served, has_void_files }) => {
                 format!("id {id}\nserved {has_served}\nvoid-files {has_void_files}\n")
             }
+            StartStage::Rejoining(Rejoin { cluster, id, is_learner, is_advertised }) => {
+                format!(
+                    "rejoin {cluster:x} as {id}\nlearner {is_learner}\nadvertised {is_advertised}\n"
+                )
+            }
+            StartStage::Contradicted { by, reason } => format!("{by} calls it {}\n", reason.name()),
             // Earlier releases take this for a consent that has expired, and start.
             StartStage::Yielded => String::from("recover at 0 s\n"),
             StartStage::Consent { at, copy: None } => format!("recover at {at} s\n"),
@@ -78,6 +90,18 @@ impl StartStage {
                 has_served: served.parse().ok()?,
                 has_void_files: void.parse().ok()?,
             }),
+            ["rejoin", cluster, "as", id, "learner", learner, "advertised", advertised] => {
+                StartStage::Rejoining(Rejoin {
+                    cluster: u64::from_str_radix(cluster, 16).ok()?,
+                    id: NodeId(u64::from_str_radix(id, 16).ok()?),
+                    is_learner: learner.parse().ok()?,
+                    is_advertised: advertised.parse().ok()?,
+                })
+            }
+            [by, "calls", "it", reason] => StartStage::Contradicted {
+                by: NodeId(u64::from_str_radix(by, 16).ok()?),
+                reason: QuarantineReason::named(reason)?,
+            },
             ["recover", "at", "0", "s"] => StartStage::Yielded,
             ["recover", "at", at, "s"] => StartStage::Consent { at: at.parse().ok()?, copy: None },
             ["recover", "copy", copy, "at", at, "s"] => {

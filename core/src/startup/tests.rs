@@ -1,7 +1,7 @@
 //! Whole starts as tables: the flags, what the driver finds in turn, and what the machine does.
 
 use super::*;
-use crate::autopilot::{MemberStage, Report, Running, Survey};
+use crate::autopilot::{MemberStage, QuarantineReason, Report, Running, Signs, Survey};
 use crate::members::{Cluster, Member};
 use crate::storage::disk::REPAIR_ADVICE;
 use crate::types::{Index, NodeId, Term};
@@ -12,6 +12,11 @@ use alloc::{format, vec};
 const CLUSTER: u64 = 7;
 const ME: NodeId = NodeId(1);
 const DRAWN: Vacancy = Vacancy { id: NodeId(99), has_served: false, has_void_files: false };
+
+const REJOIN: Rejoin =
+    Rejoin { cluster: CLUSTER, id: DRAWN.id, is_learner: false, is_advertised: true };
+const CONTRADICTED: StartStage =
+    StartStage::Contradicted { by: NodeId(2), reason: QuarantineReason::Outdated };
 
 fn has(words: &str, word: &str) -> bool {
     words.split([' ', '+']).any(|one| one == word)
@@ -93,6 +98,8 @@ fn directory(words: &str) -> StartEvent {
     let has_void_files = has(words, "void");
     let stage = match words {
         _ if has(words, "repairing") => StartStage::Repairing,
+        _ if has(words, "rejoining") => StartStage::Rejoining(REJOIN),
+        _ if has(words, "contradicted") => CONTRADICTED,
         _ if has(words, "vacant") => StartStage::Vacant(Vacancy { has_void_files, ..DRAWN }),
         _ if has(words, "consent") => {
             StartStage::Consent { at: 100, copy: has(words, "copy").then_some(2) }
@@ -123,10 +130,11 @@ fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent 
             is_removed: words == "removed",
             is_sole_voter: words == "sole",
         }),
-        (StartAction::Ask, _) if has_autopilot => {
-            let (callers, strangers) = Default::default();
-            StartEvent::Surveyed { survey: survey(words), has_listened: true, callers, strangers }
-        }
+        (StartAction::Ask, _) if has_autopilot => StartEvent::Surveyed {
+            survey: survey(words),
+            has_listened: true,
+            signs: Signs::default(),
+        },
         (StartAction::Ask, _) => StartEvent::Reports(reports(words)),
         (StartAction::Enroll, _) => StartEvent::Enrolled(ME, cluster(words, 3).members.remove(&ME)),
         (StartAction::CheckArchive, _) => {
@@ -170,7 +178,10 @@ fn check(table: &str) {
         for step in steps.split(',').map(|step| step.trim().trim_end_matches(')')) {
             let (name, words) = step.split_once('(').unwrap_or((step, ""));
             let (_, mut action) = machine.step(core::mem::replace(&mut event, StartEvent::Done));
-            while matches!(action, StartAction::Warn(..) | StartAction::Announce(_)) {
+            while matches!(
+                action,
+                StartAction::Warn(..) | StartAction::Announce(_) | StartAction::Withdraw(_)
+            ) {
                 assert!(!advises_repair(&action), "{action:?}: {line}");
                 (_, action) = machine.step(StartEvent::Done);
             }
@@ -178,7 +189,10 @@ fn check(table: &str) {
             assert_eq!(action.name(), name, "{line}");
             if matches!(
                 action,
-                StartAction::Run(_) | StartAction::Refuse(_) | StartAction::Quarantine(_)
+                StartAction::Run(_)
+                    | StartAction::Refuse(_)
+                    | StartAction::Quarantine(_)
+                    | StartAction::Propose(_)
             ) {
                 assert!(format!("{action:?}").contains(words), "{action:?}: {line}");
             } else if !words.is_empty() {
@@ -215,15 +229,31 @@ fn a_repair_replaces_files_once_and_only_when_it_has_a_state() {
     check("
         repair      | inspect(empty), ask(empty silent), wait, ask(empty campaigned), enroll(listed),
                       read(intact), run(4)
-        repair      | inspect(empty), ask(led silent), ask(led led), repair
+        repair      | inspect(empty), ask(led silent), ask(led led), record, propose(Remove)
         repair      | inspect(remnants), ask(empty empty), wait
-        repair      | inspect(member), read(damaged), ask(led led), repair(fails), wait, ask(led led),
+        repair      | inspect(member), read(damaged), ask(led led), record, propose
+        repair      | inspect(member), read(corrupt), ask(led led), record, propose
+        repair      | inspect(rejoining member), ask(drawn1 led), repair(fails), wait, ask(drawn1 led),
                       repair, quarantine, install, settle, read(damaged), refuse(Damaged)
-        repair      | inspect(member), read(corrupt), ask(led led), repair, quarantine, install, settle,
+        repair      | inspect(rejoining member), ask(drawn1 led), repair, quarantine, install, settle,
                       read(corrupt), run
-        repair      | inspect(member), read(etcd's), import(damaged), ask(etcd etcd), repair
+        repair      | inspect(member), read(etcd's), import(damaged), ask(etcd etcd), record, propose
         repair      | inspect(repairing), ask(without1 silent), wait, ask(without1 without1), refuse(NotListed)
         repair lone | inspect(member), read(damaged), refuse(NoPeers)
+        ");
+}
+
+#[test]
+fn a_repair_takes_a_new_id_and_only_while_the_others_are_a_quorum() {
+    check("
+        repair | inspect(remnants), ask(led silent), wait, ask(led led), record, propose(Remove), ask(led led),
+                 propose(Remove), wait, ask(without1 silent), wait, ask(without1 without1), propose(AddVoter), ask
+        repair | inspect(remnants), ask(learner1 learner1), record, propose(Remove), ask(without1 without1),
+                 propose(AddLearner)
+        repair | inspect(rejoining), ask(without1 without1), propose(AddVoter), ask(without1 drawn1), repair
+        repair | inspect(rejoining), ask(drawn1+served1 drawn1), record, propose(Remove)
+        repair | inspect(rejoining), ask(foreign+without1 foreign+without1), refuse(NotListed)
+        new    | inspect(rejoining member), refuse(RepairUnfinished)
         ");
 }
 
@@ -271,6 +301,9 @@ fn the_autopilot_keeps_files_until_a_quorum_knows_better() {
         autopilot      | inspect(member), read(sole), ask(runs ahead silent), ask(damaged led silent), wait
         autopilot      | inspect(member), read(corrupt), ask(runs led led), ask(damaged led led), record, quarantine
         autopilot      | inspect(member), read(damaged), ask(damaged runs silent), wait
+        autopilot      | inspect(contradicted member), read(intact), ask(runs silent runs), wait, ask(runs led led),
+                         record, quarantine(Outdated)
+        autopilot      | inspect(contradicted member), read(intact), ask(runs runs runs), settle, run
         autopilot lone | inspect(member), read(damaged), refuse(Damaged)
         ");
 }
@@ -345,6 +378,8 @@ fn an_empty_member_is_new_only_if_no_entry_can_depend_on_it() {
 fn a_record_has_its_released_text_and_a_part_of_one_is_refused() {
     for (stage, text) in [
         (StartStage::Vacant(DRAWN), "id 63\nserved false\nvoid-files false\n"),
+        (StartStage::Rejoining(REJOIN), "rejoin 7 as 63\nlearner false\nadvertised true\n"),
+        (CONTRADICTED, "2 calls it outdated\n"),
         (StartStage::Yielded, "recover at 0 s\n"),
         (StartStage::Consent { at: 17, copy: None }, "recover at 17 s\n"),
         (StartStage::Consent { at: 17, copy: Some(2) }, "recover copy 2 at 17 s\n"),

@@ -196,6 +196,24 @@ fn a_voter_that_is_reached_goes_only_where_enough_others_are() {
     );
 }
 
+/// A member that has lost its files proposes that under its new id.
+#[test]
+fn a_repair_does_not_remove_a_member_that_is_connected() {
+    let mut world = World::new(3, true);
+    world.receive_version(2, "3.7.0");
+    world.lead();
+    for (old, stays) in [(ME, true), (OTHER, true), (NodeId(3), false)] {
+        let change = Arc::new(Change { steps: vec![ChangeStep::Remove(old)], ..Change::default() });
+        let body =
+            Body::Propose { payloads: vec![Payload::Change { bytes: Default::default(), change }] };
+        world.step(Input::Peer {
+            from: NodeId(9),
+            message: Message { term: Term::default(), body },
+        });
+        assert_eq!(world.node.view().cluster.members.contains_key(&old), stays, "{old}");
+    }
+}
+
 /// A script removes a member until it hears that there is no such member. Its link is still up then.
 #[test]
 fn a_member_that_is_gone_is_not_found_however_few_are_left() {

@@ -130,13 +130,19 @@ pub trait StageRecord {
     fn set_autopilot_note(&mut self, text: Option<&str>) -> Result<(), DiskFailure>;
 }
 
-/// Where the times of the member's earlier starts are stored. They are quarantined with its files.
+/// What is stored about the member's earlier starts. It is quarantined with the member's files.
 pub trait StartRecord {
-    /// The stored text; empty if there is none or it cannot be read, which only delays a compaction.
+    /// Their times as a text; empty if there is none or it cannot be read, which only delays a compaction.
     fn start_times(&self) -> String;
 
     /// Replaces that text, as a whole and durably.
     fn set_start_times(&mut self, text: String) -> Result<(), DiskFailure>;
+
+    /// The stamp of the deployment in which the member has last run, if one is stored and can be read.
+    fn deployment_stamp(&self) -> Option<u64>;
+
+    /// Replaces that stamp, durably.
+    fn set_deployment_stamp(&mut self, stamp: u64) -> Result<(), DiskFailure>;
 }
 
 /// The points at which a simulated machine can lose its power between two disk operations.

@@ -3,6 +3,7 @@
 #[cfg(unix)]
 mod autopilot_note;
 pub(crate) mod change;
+mod deployment_stamp;
 mod identity;
 mod layout;
 #[cfg(unix)]

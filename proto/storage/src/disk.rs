@@ -314,6 +314,14 @@ impl StartRecord for MapDisk {
     fn set_start_times(&mut self, text: String) -> Result<(), DiskFailure> {
         self.files.dir().set_start_times(text)
     }
+
+    fn deployment_stamp(&self) -> Option<u64> {
+        self.files.dir().deployment_stamp()
+    }
+
+    fn set_deployment_stamp(&mut self, stamp: u64) -> Result<(), DiskFailure> {
+        self.files.dir().set_deployment_stamp(stamp)
+    }
 }
 
 impl Failpoints for MapDisk {

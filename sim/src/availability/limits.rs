@@ -58,7 +58,6 @@ impl HealthLimits<'_> {
             (member.is_disk_full, "fill-disk"),
             (member.is_disk_damaged, "fail-disk"),
             (member.may_be_down, "kill"),
-            (member.is_moving, "rename"),
             (member.is_isolated, "isolate-forever"),
             (member.paused_until > now, "pause"),
             (member.is_disk_hung, "hang-disk"),

@@ -148,9 +148,7 @@ impl Monitor {
     /// The scenario's first members are the voters, and nothing is left of the actions that [`Faults`] cannot
     /// describe. So service is owed from now on.
     pub(crate) fn on_steady_state(&mut self, now: Instant) {
-        self.faults.end_moves();
-        let before = self.phases.last().and_then(|phase| phase.faults.as_ref());
-        if now < self.end() && before != Some(&self.faults) {
+        if now < self.end() && self.phases.last().is_some_and(|phase| phase.faults.is_none()) {
             self.phases.push(FaultPhase { from: now, faults: Some(self.faults.clone()) });
         }
     }

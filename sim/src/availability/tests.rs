@@ -15,7 +15,7 @@ fn monitor(text: &str, serves: Serves) -> Monitor {
     for (at, action) in &scenario.actions {
         let action = ResolvedAction::new(action, |it| it.resolve(machines, Some(0), |_| true));
         monitor.on_action(Instant(0).after(*at), &action);
-        // With the autopilot, the cluster comes to rest after the actions of the first instant.
+        // With the autopilot, the cluster bootstraps as soon as it is started.
         if at.is_zero() {
             monitor.on_steady_state(Instant(0));
         }
@@ -47,8 +47,6 @@ fn service_is_owed_while_a_majority_is_within_the_limits() {
         ("at 3s kill others", false),
         ("level autopilot; at 0s start all; at 3s rename n1", true),
         ("level autopilot; at 0s start all; at 3s rename others", false),
-        ("level autopilot; at 0s start all; at 3s rename n1; at 3s start n1; at 4s kill n2", false),
-        ("level autopilot; at 0s start all; at 0s rename others", true),
         ("at 3s kill others; at 20s start n2", true),
         ("at 3s kill others; at 50s start n2", false),
         ("members 5; at 3s kill n1; at 3s hang-disk n2", true),

@@ -34,7 +34,6 @@ fn are_alike(one: &Faults, other: &Faults, machines: usize) -> bool {
     // A member's lane shows whether it runs.
     let member = |faults: &Faults, at| MemberFaults {
         may_be_down: false,
-        is_moving: false,
         least_disk_size: None,
         slow_sync_until: Instant(0),
         ..faults.member(at)

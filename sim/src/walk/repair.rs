@@ -1,4 +1,4 @@
-//! Repairs a member with a damaged disk under its old identity, as `--self-repair` does
+//! Repairs a member with a damaged disk under its old identity, as `--self-repair` of earlier releases does
 //! (core/src/node/repair.rs says why that is safe): another member commits a new entry and supplies
 //! a snapshot that is not older than it, every other voter reports its term, and only then the
 //! member starts.

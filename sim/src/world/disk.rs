@@ -400,6 +400,15 @@ impl StartRecord for WorldDisk {
         self.machine.device.borrow_mut().start_times = text;
         Ok(())
     }
+
+    fn deployment_stamp(&self) -> Option<u64> {
+        self.machine.device.borrow().deployment_stamp
+    }
+
+    fn set_deployment_stamp(&mut self, stamp: u64) -> Result<(), DiskFailure> {
+        self.machine.device.borrow_mut().deployment_stamp = Some(stamp);
+        Ok(())
+    }
 }
 
 impl Failpoints for WorldDisk {

@@ -5,7 +5,6 @@ use super::machine::Machine;
 use crate::member::{self, CLUSTER, id, name, url};
 use crate::random::Random;
 use crate::scenario::Knobs;
-use keel_core::NodeId;
 use keel_core::members::{Cluster, Member};
 use keel_core::planner::FileOptions;
 use keel_server::Config;
@@ -52,13 +51,13 @@ impl Machine {
         let first = (at as u64) < knobs.members;
         // The flags stay those of the initial cluster, unless the member must find the current
         // members.
-        let cluster = match first && !self.lost.get() {
-            true => first_cluster(knobs),
-            false => self.with_own_name(&context.listed.borrow()),
+        let (own_id, cluster) = match first && !self.lost.get() {
+            true => (id(at), first_cluster(knobs)),
+            false => (self.id.get(), self.with_own_name(&context.listed.borrow())),
         };
         let node = member::config_of_start(at, self.boots.get(), knobs);
         // A member without data finds itself in `--initial-cluster` by its name.
-        let node = keel_core::Config { id: self.id.get(), name: name(at), ..node };
+        let node = keel_core::Config { id: own_id, name: name(at), ..node };
         let passwords = Passwords::new(*COSTS.start(), member::INLINE_PASSWORD_THREADS);
         let authentication =
             Authentication { passwords, ..Authentication::new(member::INLINE_PASSWORD_THREADS) };
@@ -95,7 +94,8 @@ impl Machine {
     }
 
     fn varied(&self, usual: Config, knobs: &Knobs, random: &mut Random) -> Config {
-        let needs_repair = self.lost.get() || self.rotten.get() || self.unsettled.get();
+        let needs_repair =
+            self.lost.get() || self.rotten.get() || self.unsettled.get() || self.is_rejoining();
         let has_run = self.has_log() || self.lost.get();
         let mut interval = || *random.pick(&[Duration::ZERO, knobs.tick * 10]);
         let (every, compactions) = (interval(), interval());
@@ -119,11 +119,13 @@ impl Machine {
 
     /// The member list that `member add` prints, with this member's name in it.
     fn with_own_name(&self, cluster: &Cluster) -> Cluster {
-        let listed = |(id, member): (&NodeId, &Member)| {
-            let name = if *id == self.id.get() { self.name() } else { member.name.clone() };
-            (*id, Member { name, peer_urls: member.peer_urls.clone(), ..Member::default() })
-        };
-        let members = cluster.members.iter().map(listed).collect();
+        let entry = |name, peer_urls| Member { name, peer_urls, ..Member::default() };
+        let listed = cluster
+            .members
+            .iter()
+            .map(|(id, it)| (*id, entry(it.name.clone(), it.peer_urls.clone())));
+        let members =
+            listed.chain([(self.id.get(), entry(self.name(), vec![url(self.at, 2380)]))]).collect();
         Cluster { id: CLUSTER, members, ..Cluster::default() }
     }
 }

@@ -12,6 +12,7 @@ use crate::random::Random;
 use crate::scenario::Knobs;
 use crate::walk::MembershipState;
 use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::startup::StartStage;
 use keel_core::{Instant, NodeId, View};
 use keel_host::logger::{Level, LogFormat};
 use keel_host::{FailureKind, Logger, Stop};
@@ -30,7 +31,7 @@ use std::time::Duration;
 pub(super) struct Machine {
     /// The member's number, counted from zero.
     pub(super) at: usize,
-    /// The member's id. The cluster assigns one to members that are added later.
+    /// The member's id. The cluster assigns one to members that are added later, and a repair replaces it.
     pub(super) id: Cell<NodeId>,
     pub(super) membership: Cell<MembershipState>,
     /// Whether its removal was requested.
@@ -210,11 +211,21 @@ impl Machine {
         self.id.get() != id(self.at) && !self.has_log()
     }
 
+    /// Whether a repair is replacing its id, so that its cluster may list neither.
+    pub(super) fn is_rejoining(&self) -> bool {
+        matches!(
+            StartStage::decode(self.device.borrow().note.as_deref(), false),
+            Some(StartStage::Rejoining(_))
+        )
+    }
+
     /// Whether its disk has a log, and no repair is writing it.
     pub(super) fn has_log(&self) -> bool {
         let files = self.device.borrow().list();
         let has_own = files.iter().any(|(file, _)| matches!(file, File::Segment(_)));
-        !self.unsettled.get() && (has_own || self.device.borrow().etcds.has_database())
+        !self.unsettled.get()
+            && !self.is_rejoining()
+            && (has_own || self.device.borrow().etcds.has_database())
     }
 
     /// Changes the speed of the clock.

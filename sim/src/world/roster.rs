@@ -72,7 +72,7 @@ impl World {
                 machine.membership.get() != MembershipState::NeverStarted
             }
             MembershipChange::Promote => listed.is_some_and(|member| !member.learner),
-            MembershipChange::Remove => listed.is_none(),
+            MembershipChange::Remove => !self.belongs(machine),
         }
     }
 
@@ -142,10 +142,9 @@ impl World {
             let machine = Rc::clone(&self.machines[at]);
             let mine = url(at, 2380);
             let listed = cluster.members.iter().find(|(_, member)| member.peer_urls == [&*mine]);
-            if let Some((id, _)) = listed
-                && machine.membership.get() == MembershipState::NeverStarted
-            {
-                machine.id.set(*id);
+            let Some((id, _)) = listed else { continue };
+            machine.id.set(*id);
+            if machine.membership.get() == MembershipState::NeverStarted {
                 machine.membership.set(MembershipState::In);
                 self.start(&machine);
             }
@@ -176,7 +175,7 @@ impl World {
 
     /// Whether a member belongs to the cluster.
     pub(super) fn belongs(&self, machine: &Machine) -> bool {
-        self.context.cluster().members.contains_key(&machine.id.get())
+        self.context.cluster().members.contains_key(&machine.id.get()) || machine.is_rejoining()
     }
 
     /// Whether any member has a damaged disk or no log, or may find that it has.

@@ -21,12 +21,12 @@ pub(super) fn round_up(time: Instant, step: Duration) -> Instant {
 }
 
 pub(super) struct Scheduler {
-    hosts: Rc<Hosts>,
+    hosts: Rc<SharedHosts>,
     sim: turmoil::Sim<'static>,
 }
 
 /// What the scheduler shares with its task inside the simulation.
-struct Hosts {
+struct SharedHosts {
     context: Rc<RunContext>,
     /// By host.
     processes: RefCell<Vec<HostTasks>>,
@@ -46,7 +46,7 @@ impl Scheduler {
     ) -> Scheduler {
         let parked = Arc::default();
         let processes = (0..=context.neighbour_host()).map(|_| HostTasks::new(&parked)).collect();
-        let hosts = Rc::new(Hosts {
+        let hosts = Rc::new(SharedHosts {
             context: Rc::clone(context),
             processes: RefCell::new(processes),
             runs_at: Box::new(runs_at),
@@ -82,7 +82,7 @@ impl Scheduler {
 
     /// Runs to the end of the first step in which a process runs, but not beyond the step of `limit`.
     pub(super) fn run_step(&mut self, limit: Instant) -> turmoil::Result {
-        let Hosts { context, has_run, parked, .. } = &*self.hosts;
+        let SharedHosts { context, has_run, parked, .. } = &*self.hosts;
         // An action may have changed the network, or ended a pause.
         parked.wake();
         while !has_run.take() && context.now.get() < limit {
@@ -100,7 +100,7 @@ impl Drop for Scheduler {
     }
 }
 
-impl Hosts {
+impl SharedHosts {
     async fn run(self: Rc<Self>) -> turmoil::Result {
         self.runtime.get_or_init(Handle::current);
         let origin = tokio::time::Instant::now();

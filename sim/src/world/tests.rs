@@ -18,10 +18,10 @@ const AUTOPILOT: &str = "level autopilot";
 
 /// The level, the seconds of the run, and its other lines. All members are started again at its end.
 const STORIES: [(&str, u64, &str, Meddle); 8] = [
-    (WORLD, 6, "members 5\nat 3s wipe-disk n2\nat 3s kill n3\nat 3s start n2", |_, _| {}),
+    (WORLD, 6, "at 3s wipe-disk n2\nat 3s kill n3\nat 3s start n2", |_, _| {}),
     (WORLD, 4, "members 1\nrollback 1000\nat 2s kill n1", let_etcd_run),
     (AUTOPILOT, 8, "at 7s wipe-disk n2", |_, _| {}),
-    // Only a leader without the autopilot lets a member keep its id.
+    // Under a leader without the autopilot, a member replaces its id itself.
     (
         AUTOPILOT,
         16,

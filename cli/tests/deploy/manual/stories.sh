@@ -202,7 +202,10 @@ corruption() {
   run "$mode"
   eventually ssh etcd-2 test -d /var/lib/etcd/data/member.damaged-1
   verify Verify
-  [ "$mode" = 'With the autopilot' ] || run 'Disarm the alarm'
+  verify 'Check the health'
+  # Under a leader of etcd, the repair would have left the alarm.
+  raise_corrupt_alarm
+  run 'Disarm the alarm'
   verify 'Check the health'
   recovered
 }

@@ -176,6 +176,8 @@ fn a_clone_does_not_claim_an_archive_that_has_no_name_yet() {
         put(&shop, "unnamed", dir.path()).await;
         shop.kill(0);
         files::copy_dir(&shop.data(0), &clone.data(0));
+        // A volume of version 0.4.0 has no stamp, so its clone keeps the cluster's id.
+        files::remove_file(clone.data(0).join("member/keel.deployment"));
         clone.start(0);
         let is_refused = || clone.log(0).contains("was written at other peer URLs");
         clone.until("it does not archive", is_refused).await;

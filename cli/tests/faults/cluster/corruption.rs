@@ -161,18 +161,12 @@ fn a_member_that_holds_something_else_is_found_and_repairs_itself() {
         let refused = refused.expect_err("writes are refused");
         assert_eq!(refused.message(), "etcdserver: corrupt cluster");
 
-        // With the flag it takes the others' state; then the operator disarms the alarm.
+        // With the flag it takes the others' state, and the alarm ends with its old id.
         liar.kill();
         launch.add_flags(&["--self-repair"]);
         let honest = Server::spawn(launch);
         let is_repaired = async || value_at(honest.endpoint()).await.as_deref() == Some(TRUTH);
         until("the member has the others' value", is_repaired).await;
-        let disarm = pb::AlarmRequest {
-            action: pb::alarm_request::AlarmAction::Deactivate.into(),
-            member_id: me.0,
-            alarm: corrupt,
-        };
-        ask(&leader, &disarm).await;
         ask(&leader, &put).await;
         cluster.members.push(honest);
         cluster.wait_until_equal().await;
@@ -228,7 +222,7 @@ fn a_member_that_finds_itself_wrong_at_its_start_does_not_serve_or_repairs_itsel
         silent.revive().await;
         let honest = Server::launch(launch).await;
         assert_eq!(value_at(honest.endpoint()).await.as_deref(), Some(TRUTH));
-        assert_eq!(honest.id().await, me.0, "it is the same member");
+        assert_ne!(honest.id().await, me.0, "it is a new member");
         cluster.members.extend([silent, honest]);
         put(cluster.addr(2), "/more", "v").await;
         cluster.wait_until_equal().await;

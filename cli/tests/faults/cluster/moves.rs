@@ -123,7 +123,7 @@ fn a_survivor_at_a_new_url_is_recovered() {
 }
 
 #[test]
-fn a_new_host_that_has_started_too_early_stops_serving_and_joins_once_it_is_emptied() {
+fn a_move_to_a_host_that_has_other_data_waits_until_that_is_emptied() {
     block_on(async {
         let mut places = Places::new(2, 1);
         places.add_flags(&["--autopilot-name=shop", "--autopilot-found-alone"]);
@@ -136,12 +136,57 @@ fn a_new_host_that_has_started_too_early_stops_serving_and_joins_once_it_is_empt
         for nth in [0, 1] {
             places.waits_for(nth, "start them on empty data directories").await;
         }
-        places.waits_for(1, "two clusters").await;
-        places.wait_for_output(0, "put other key", "OK").await;
+        assert!(!places.answers(0, "/readyz"));
 
         places.lose(1);
         places.launches[1].extra.pop();
         places.start_among(1, &[1]);
         places.wait_for_output(1, "get key", "precious").await;
+    });
+}
+
+#[test]
+fn a_moved_member_that_has_missed_writes_completes_the_quorum() {
+    block_on(async {
+        let (mut places, writer) = cluster(3).await;
+        let before = ids(&places).await;
+        places.stop(2).await;
+        writer.goes_on(&places).await;
+        places.kill(1);
+        readdress(&mut places, 2);
+        places.start(2);
+        places.waits_for(0, "recover --moved").await;
+        places.wait_for_output(0, "autopilot recover --moved --yes", "tolerates").await;
+        writer.goes_on(&places).await;
+        places.start(1);
+        places.roll(0..1).await;
+        assert_eq!(ids(&places).await, before);
+        writer.check(&places).await;
+    });
+}
+
+#[test]
+fn copies_under_another_name_become_a_cluster_of_their_own_by_one_command() {
+    block_on(async {
+        let (mut places, writer) = cluster(3).await;
+        writer.check(&places).await;
+        let source = places.at_rest().await.cluster;
+        for nth in 0..3 {
+            places.kill(nth);
+            files::copy_dir(&places.data(nth), &places.data(nth + 3));
+            places.launches[nth + 3].add_flags(&["--autopilot-name=drill"]);
+        }
+        (3..6).for_each(|nth| places.start_among(nth, &[3, 4, 5]));
+        places.waits_for(3, "come from another deployment").await;
+        places.start_all().await;
+        places.ctl(&[3], "autopilot recover --moved --yes").says(1, "no move is ready");
+        places.wait_for_output(3, "autopilot recover --lost --yes", "tolerates").await;
+        let drill = places.shows(3, "all have joined", |it| it.is_at_rest() && it.size == 3).await;
+        assert_ne!(drill.cluster, source);
+        assert_eq!(
+            places.ctl(&[3], "get /written --prefix").ok(),
+            places.ctl(&[0], "get /written --prefix").ok()
+        );
+        assert_eq!(places.at_rest().await.cluster, source);
     });
 }

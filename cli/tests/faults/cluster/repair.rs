@@ -1,17 +1,16 @@
 //! A member whose disk is damaged takes its state from the others, if a flag allows it.
 
 use keel_load::cluster::set_initial_cluster;
-use keel_testing::calls::{DURING_ELECTION, ask, call, get_request, put_despite};
+use keel_testing::calls::{DURING_ELECTION, ask, get_request, put_despite};
 use keel_testing::cluster::{Cluster, mix_runtimes, with_cluster};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::history::History;
-use keel_testing::server::Server;
+use keel_testing::server::{Launch, Server};
 use keel_testing::wait::until;
 use keel_testing::{assert_contains, block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 const EXTRA: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];
 
@@ -32,11 +31,6 @@ fn damage(path: &Path) {
     files::write(path, bytes);
 }
 
-async fn is_silent(addr: &str) -> bool {
-    let status = pb::StatusRequest {};
-    call(addr, &status).await.is_err()
-}
-
 /// Damages the last member's disk while clients write, checks that it stops with a line that says
 /// what to do, and does that.
 async fn breaks_and_comes_back(cluster: &mut Cluster, harm: impl FnOnce(&Server)) {
@@ -54,7 +48,7 @@ async fn breaks_and_comes_back(cluster: &mut Cluster, harm: impl FnOnce(&Server)
     assert_contains(&error, "--self-repair");
     member.launch.add_flags(&["--self-repair"]);
     member.revive().await;
-    assert_eq!(member.id().await, before, "it is the same member");
+    assert_ne!(member.id().await, before, "it is a new member");
     let home = member.data_dir();
     assert!(!home.join("repair-unfinished").exists());
     cluster.members.push(member);
@@ -129,19 +123,23 @@ fn a_repair_that_was_cut_short_is_not_taken_for_a_whole_member() {
 }
 
 #[test]
-fn a_repair_waits_until_every_other_voter_has_named_its_term() {
+fn a_repair_needs_only_a_quorum_and_the_old_files_have_no_vote_afterwards() {
     with_cluster(5, &EXTRA, async |cluster| {
         let mut silent = cluster.members.pop().expect("five members");
         let mut lost = cluster.members.pop().expect("four members");
         silent.kill();
-        lost.lose_data();
+        lost.kill();
+        let old = Launch { dir: lost.launch.dir.join("old"), ..lost.launch.clone() };
+        files::copy_dir(&lost.data_dir(), &old.data_dir());
+        files::remove_dir_all(lost.data_dir());
         lost.launch.add_flags(&["--self-repair"]);
-        lost.respawn();
-        tokio::time::sleep(Duration::from_secs(4)).await;
-        lost.assert_runs();
-        assert!(is_silent(lost.endpoint()).await, "it serves, and one voter was not asked");
+        lost.revive().await;
+        lost.kill();
+        let mut returned = Server::spawn(old.with_flags(&["--self-repair"]));
+        until("the old machine ends", async || returned.has_ended()).await;
+        assert_contains(&returned.log(), "removed");
         silent.revive().await;
-        lost.ready().await;
+        lost.revive().await;
         cluster.members.extend([lost, silent]);
         cluster.wait_until_equal().await;
     });

@@ -30,6 +30,12 @@ fn a_plain_cluster_is_upgraded_and_goes_back() {
                 history.wait_for_more(100).await;
                 cluster.members[nth].launch.binary.clone_from(&binary);
                 cluster.members[nth].revive().await;
+                // The only member of its version is repaired from the other version.
+                if nth == 0 {
+                    cluster.members[nth].lose_data();
+                    cluster.members[nth].launch.add_flags(&["--self-repair"]);
+                    cluster.members[nth].revive().await;
+                }
                 // Each version leads the other, and the next member stops as the leader.
                 for leader in [nth, (nth + 1) % 3] {
                     cluster.move_leader(leader).await;

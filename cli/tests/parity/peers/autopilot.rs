@@ -27,6 +27,27 @@ fn a_rolling_restart_takes_over_three_members_of_etcd() {
     });
 }
 
+#[test]
+fn a_lost_member_gets_a_new_id_under_a_leader_of_etcd_with_authentication() {
+    with_peers(async |etcd| {
+        let mut places = Places::new(3, 3);
+        start_etcds(&mut places, etcd);
+        places.wait_for_output(0, "put key kept", "OK").await;
+        places.roll(1..3).await;
+        let before = places.shows(1, "all are healthy", |it| it.failure_tolerance == Some(1)).await;
+        places.ctl(&[0, 1, 2], &format!("move-leader {}", places.listed(&before, 0).0)).ok();
+        for command in ["user add root:secret", "auth enable"] {
+            places.ctl(&[0], command).ok();
+        }
+        places.lose(2);
+        places.start(2);
+        places.wait_for_output(2, "--user=root:secret get key", "kept").await;
+        let after = places.shows(2, "all are healthy", |it| it.failure_tolerance == Some(1)).await;
+        assert_eq!(places.listed(&after, 0).1, "leader");
+        assert_ne!(places.listed(&after, 2).0, places.listed(&before, 2).0);
+    });
+}
+
 fn start_etcds(places: &mut Places, etcd: &Release) {
     let members = places.launches.iter().map(|it| format!("{}={}", it.name, it.peer_url()));
     let cluster = members.collect::<Vec<_>>().join(",");

@@ -196,10 +196,12 @@ fn a_member_of_ours_takes_its_lost_state_from_etcds() {
         cluster.move_leader(0).await;
         let history = History::begin(cluster.addrs(), 4);
         history.wait_for_more(300).await;
+        let before = cluster.members[2].id().await;
         cluster.members[2].lose_data();
         history.wait_for_more(300).await;
         cluster.members[2].launch.add_flags(&["--self-repair"]);
         cluster.members[2].revive().await;
+        assert_ne!(cluster.members[2].id().await, before, "it is a new member");
         history.wait_for_more(100).await;
         // It counts again: the leader that sent it the snapshot is killed.
         cluster.move_leader(2).await;

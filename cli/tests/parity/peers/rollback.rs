@@ -182,12 +182,13 @@ fn it_stays_open_through_a_repair_and_a_forced_cluster() {
         let mut cluster =
             Cluster::start(dir.path(), &[etcd.etcd.clone(), ours(), ours()], &[]).await;
         let member = &mut cluster.members[0];
-        let (id, written) = (member.id().await, write(member, 30).await);
+        let written = write(member, 30).await;
         member.stop();
         damage_etcds_log(member);
         let error = switch(member, &ours(), &[]).refusal().await;
         assert_contains(&error, "--self-repair");
         replace(member, &ours(), &["--self-repair"]).await;
+        let id = member.id().await;
         replace(member, &etcd.etcd, &[]).await;
         assert_eq!((member.id().await, hash(member.endpoint()).await), (id, written));
 

@@ -101,8 +101,15 @@ fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
         Survivor(url(3)) =>
             "| start 1 2 3; wipe 1 2; --peers 1 2, start 1 2; stop 3 | restart this member | start 1",
         Unreached(url(1)) =>
-            "| firewall 1 2 3, start 1 2 3; --peers 4 5 6, start 1 2 3; start 4 5 6; stop 1 2 3 | let this host reach
+            "| firewall 1 2 3, start 1 2 3; --peers 4 5 6, start 1 2 3; start 4 5 6; stop 1 2 3 | let all hosts reach
              | firewall, --peers 1 2 3 4 5 6, start 1 2 3 4 5 6",
+        Predecessor("10.0.0.1".into()) => "| start 1 2 3; predecessor 3, start 3 | takes seconds |",
+        Twins(url(3), ["10.0.0.1".into(), "10.0.0.2".into()]) =>
+            "| start 1 2 3; twin 3, start 3; stop-twin | restart the second | wipe 3, start 3",
+        Clone =>
+            "| start 1 2 3; copy 1 4, copy 2 5, copy 3 6, cloned 4 5 6, stop 1 2 3, --peers 4 5 6, start 4 5 6
+             | recover --lost | recover 4",
+        Departure(url(3)) => "| start 1 2 3; stop 3, --peers 1 2, start 1 2 | member remove | remove 1 3",
         Misplaced =>
             "| start 1 2 3; copy 1 4, wipe 1 2 3, --peers 4 5 6, start 4 5 6 | recover --lost | recover 4",
         Restart(url(3)) =>

@@ -44,6 +44,10 @@ pub(super) struct ModelHosts {
     firewalled: Peers,
     /// The hosts that give nobody their state.
     corrupt: Peers,
+    /// The hosts whose files come from another deployment.
+    cloned: Peers,
+    /// What the peers say about another machine with a host's URL.
+    contest: Option<Contest>,
     is_unmounted: bool,
     archive: Vec<ArchivedCluster>,
     /// All that was waited for.
@@ -109,6 +113,18 @@ impl ModelHosts {
                 self.directories.insert(at.clone(), ModelDirectory { stage, member: None });
             }
             ("sicken", _) => urls.iter().for_each(|url| self.process(url).is_sick = true),
+            ("cloned", _) => self.cloned.extend(urls),
+            ("twin" | "predecessor", [at]) => {
+                let (url, holder) = (at.clone(), self.member(at).id);
+                let addresses = [1, 2].map(|it| Some([10, 0, 0, it].into()));
+                self.contest = Some(Contest { url, holder, addresses, is_proven: verb == "twin" });
+            }
+            ("stop-twin", []) => self.contest = None,
+            ("remove", [leader, of]) => {
+                let id = self.member(of).id;
+                self.commit(leader).members.remove(&id);
+                self.desired.clear();
+            }
             ("corrupt", _) => self.corrupt.extend(urls),
             ("firewall", _) => self.firewalled = urls.into_iter().collect(),
             ("cut" | "heal", []) => self.is_raft_cut = verb == "cut",
@@ -156,12 +172,12 @@ impl ModelHosts {
     /// As `etcdctl autopilot recover` does.
     fn recover(&mut self, at: &str) {
         let survey = self.survey(at);
-        if let Wait::Confirmation(urls) = wait_for_leader(&survey) {
+        if let Wait::Confirmation(urls) = self.signs(at).wait_for_leader(&survey) {
             for url in urls {
                 self.process(&url).start.as_mut().expect("it waits").confirm_move();
             }
         } else {
-            let best = best_survivor(&survey).expect("the majority is lost");
+            let best = self.signs(at).best_survivor(&survey).expect("the majority is lost");
             self.restart(best, StartStage::Consent { at: 1, copy: None });
         }
     }
@@ -176,6 +192,7 @@ impl ModelHosts {
             self.history.extend(activity.clone());
             self.process(&at).activity = activity.unwrap_or_default();
         }
+        self.contest.take_if(|it| !it.is_proven);
     }
 
     /// Members know each other by the flags or the list of either one.
@@ -192,6 +209,15 @@ impl ModelHosts {
         Survey {
             me: me.into(),
             reports: reached.map(|(url, it)| (url.clone(), it.report.clone())).collect(),
+        }
+    }
+
+    fn signs(&self, me: &str) -> Signs {
+        Signs {
+            callers: self.callers(me),
+            contests: self.contest.iter().filter(|it| it.url == me).cloned().collect(),
+            has_foreign_files: self.cloned.contains(me),
+            ..Signs::default()
         }
     }
 
@@ -234,8 +260,7 @@ impl ModelHosts {
                     event = StartEvent::Surveyed {
                         survey: self.survey(at),
                         has_listened,
-                        callers: self.callers(at),
-                        strangers: Peers::new(),
+                        signs: self.signs(at),
                     };
                 }
                 StartAction::CheckArchive => event = StartEvent::Archive(self.listing()),
@@ -252,7 +277,7 @@ impl ModelHosts {
                 StartAction::Record(stage) => self.directory(at).stage = Some(stage),
                 StartAction::Quarantine(_) => self.directory(at).member = None,
                 StartAction::Announce(Some(stage)) => self.process(at).report.stage = stage,
-                StartAction::Announce(None) | StartAction::Warn(..) => {}
+                StartAction::Announce(None) | StartAction::Withdraw(_) | StartAction::Warn(..) => {}
                 StartAction::Wait(reason) => {
                     let process = self.process(at);
                     (process.start, process.has_listened) = (Some(machine), true);
@@ -331,7 +356,7 @@ impl ModelHosts {
         let desired = self.desired.get(&own.cluster.id).cloned();
         let sick = self.processes.iter().filter(|(_, it)| it.is_sick).map(|(url, _)| url.clone());
         let mut autopilot = Autopilot::new(Duration::from_secs(1));
-        autopilot.observe_with_sick(now, survey, &sick.collect());
+        autopilot.observe_with(now, survey, &Signs { sick: sick.collect(), ..Signs::default() });
         if own.leader == NodeId::NONE {
             return Some(wait_for_leader(survey));
         }

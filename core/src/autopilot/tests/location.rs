@@ -44,8 +44,8 @@ fn a_moved_member_waits_for_an_operator() {
         ("new learner+gone", 1, 1, confirmation(&[1])),
     ] {
         let survey = after_move(&places.replace("new", "voter+moved+starting"), me, size);
-        assert_eq!(wait_for_place(&survey, false), wait, "{places}");
-        assert_eq!(wait_for_place(&survey, true), None, "{places}");
+        assert_eq!(wait_for_place(&survey, &Signs::default(), false), wait, "{places}");
+        assert_eq!(wait_for_place(&survey, &Signs::default(), true), None, "{places}");
     }
 }
 
@@ -53,7 +53,7 @@ fn a_moved_member_waits_for_an_operator() {
 fn no_confirmation_lets_a_copy_run_beside_its_original() {
     let mut survey = survey("gone gone voter copy+starting", 4, 4);
     running_at(&mut survey, 4).id = NodeId(3);
-    assert_eq!(wait_for_place(&survey, true), Some(Wait::Misplaced));
+    assert_eq!(wait_for_place(&survey, &Signs::default(), true), Some(Wait::Misplaced));
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn copies_do_not_outvote_a_member_of_their_source() {
     let mut survey = after_move("voter+moved+starting voter+moved+starting voter", 1, 2);
     assert_eq!(best_survivor(&survey), None);
     running_at(&mut survey, 3).applied = Index(53);
-    assert_eq!(wait_for_place(&survey, false), Some(Wait::Misplaced));
+    assert_eq!(wait_for_place(&survey, &Signs::default(), false), Some(Wait::Misplaced));
     assert_eq!(best_survivor(&survey), Some(&url(3)));
 }
 
@@ -183,5 +183,47 @@ fn raft_dials_only_urls_that_are_declared_or_have_answered() {
             Vec::from_iter(dialled.map(url)),
             "{id}"
         );
+    }
+}
+
+#[test]
+fn a_moved_member_that_has_missed_a_write_completes_a_quorum() {
+    let mut survey = after_move("voter+moved+starting gone voter", 3, 3);
+    running_at(&mut survey, 3).applied = Index(53);
+    assert_eq!(wait_for_leader(&survey), Wait::Confirmation([url(1)].into()));
+}
+
+#[test]
+fn an_empty_process_at_the_old_url_does_not_undo_a_member_update() {
+    let mut survey = after_move("leader voter lost+moved", 1, 3);
+    assert_eq!(step_after(&survey, 59), Step::Wait(Wait::Silent([url(13)].into())));
+    let moved = Running { id: NodeId(3), ..running_at(&mut survey, 2).clone() };
+    let (wish, stage) = (desired([1, 2, 13]), MemberStage::Running(moved));
+    survey.reports.insert(url(13), Report { declared: wish.peers.clone(), stage });
+    assert_eq!(step_after(&survey, 0), Step::Declare(wish));
+}
+
+#[test]
+fn no_confirmation_lets_files_of_another_deployment_keep_their_ids() {
+    let signs = Signs { has_foreign_files: true, ..Signs::default() };
+    for (places, size, wait) in [
+        ("new new new", 3, Some(Wait::Clone)),
+        ("new gone gone", 3, Some(Wait::Clone)),
+        ("new", 1, Some(Wait::Clone)),
+        // Only the name has changed.
+        ("voter voter voter", 3, None),
+    ] {
+        let survey = after_move(&places.replace("new", "voter+moved+starting"), 1, size);
+        assert_eq!(signs.best_survivor(&survey).is_some(), wait.is_some(), "{places}");
+        assert_eq!(wait_for_place(&survey, &signs, true), wait, "{places}");
+    }
+}
+
+#[test]
+fn raft_takes_no_message_from_another_url_while_the_member_answers() {
+    let mut routes = Routes::default();
+    routes.observe(&survey("leader voter gone voter=0", 1, 4));
+    for (id, from, is_impostor) in [(2, 2, false), (2, 12, true), (3, 13, false), (4, 14, false)] {
+        assert_eq!(routes.is_impostor(NodeId(id), &[url(from)]), is_impostor, "{id} from {from}");
     }
 }

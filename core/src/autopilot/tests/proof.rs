@@ -14,6 +14,7 @@ fn a_stranger_has_another_name_or_shares_no_other_url() {
         ("leader voter lost", Some(&ours), &[3, 8, 9], false),
         ("leader voter lost", Some(&unnamed), &[3, 8, 9], true),
         ("leader voter lost", None, &[3, 8, 9], true),
+        ("leader voter lost", Some(&unnamed), &[3], true),
         ("leader voter voter", Some(&other), &[7, 8, 9], false),
         ("leader voter voter+foreign", Some(&other), &[1, 2, 3], true),
         ("leader voter voter+foreign", Some(&ours), &[1, 2, 3], false),
@@ -86,7 +87,7 @@ fn a_volume_that_was_cloned_into_another_deployment_does_not_run() {
     let mut survey = survey("leader voter gone clone", 4, 3);
     running_at(&mut survey, 4).id = NodeId(3);
     survey.reports.get_mut(&url(4)).expect("it asks").declared = (4..=6).map(url).collect();
-    assert!(wait_for_place(&survey, false).is_some());
+    assert!(wait_for_place(&survey, &Signs::default(), false).is_some());
     // Nor does it count the source's members towards a majority.
     let (own, source) = ((&survey.me, survey.own()), (&url(1), &survey.reports[&url(1)]));
     for stated in [Deployment::named("source"), Deployment::unnamed("m1")] {
@@ -156,4 +157,29 @@ fn a_copy_comes_back_only_without_a_quorum() {
         let found = (may_restore_copy(&survey), label.beats_survivors(&survey));
         assert_eq!(found, (may_restore, is_best), "{places}");
     }
+}
+
+#[test]
+fn a_message_that_contradicts_a_log_counts_only_if_its_sender_upholds_it() {
+    // It has come in the name of member 2.
+    for (places, verdict) in [
+        ("voter leader voter", Some(true)),
+        ("voter voter leader", Some(false)),
+        ("voter+newer voter voter", Some(false)),
+        ("voter voter+newer voter", None),
+        ("voter gone voter", None),
+        ("voter leader+foreign voter", None),
+    ] {
+        assert_eq!(upholds_contradiction(&survey(places, 1, 3), NodeId(2)), verdict, "{places}");
+    }
+}
+
+#[test]
+fn a_majority_that_calls_is_not_lost() {
+    let (survey, signs) =
+        (survey("voter gone gone", 1, 3), Signs { unreached: [url(2)].into(), ..Signs::default() });
+    assert_eq!(
+        (signs.wait_for_leader(&survey), signs.best_survivor(&survey)),
+        (Wait::Unreached(url(2)), None)
+    );
 }

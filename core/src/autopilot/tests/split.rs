@@ -28,7 +28,7 @@ fn of_two_clusters_at_most_one_serves() {
         ("a:12* a:12* b:3*", false, false),
         ("a:12* - b:3*", false, false),
         ("a:12* a:12* b:34* b:34*", true, true),
-        ("a:123* a:123* a:123* b:45* b:45*", false, false),
+        ("a:123* a:123* a:123* b:45* b:45*", true, true),
         // The flags of the second cluster move it to the hosts of the first.
         ("a:1* - - - - b:6*", true, true),
         // A smaller one is a stray host.
@@ -121,7 +121,7 @@ fn neither_size_nor_flags_put_an_empty_cluster_before_one_with_data() {
 fn what_an_earlier_release_may_have_restored_takes_no_files_and_serves_beside_no_source() {
     for (places, standing, stop) in [
         ("a:123 - - b:45* b:45*", "Contested", [true, false]),
-        ("a:123* a:123* a:123* b:45* b:45*", "Confirmed", [false, true]),
+        ("a:123* a:123* a:123* b:45* b:45*", "Confirmed", [true, true]),
     ] {
         let mut survey = split(places);
         for place in [4, 5] {

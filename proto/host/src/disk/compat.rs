@@ -527,6 +527,14 @@ impl<P: DerefMut<Target: Disk + Sized>> StartRecord for Released<P> {
     fn set_start_times(&mut self, _: String) -> Result<(), DiskFailure> {
         Ok(())
     }
+
+    fn deployment_stamp(&self) -> Option<u64> {
+        None
+    }
+
+    fn set_deployment_stamp(&mut self, _: u64) -> Result<(), DiskFailure> {
+        Ok(())
+    }
 }
 
 impl<P: DerefMut<Target: Disk + Sized>> Failpoints for Released<P> {

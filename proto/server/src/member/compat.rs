@@ -12,7 +12,7 @@ use super::storage::{read_files, write_log};
 use keel_core::planner::{FileOptions, Recovered};
 use keel_core::{Boot, Instant, Planner, Resources};
 use keel_host::disk::{Disk, Released};
-use keel_host::{AnyHost, Failure, Host, Logger};
+use keel_host::{AnyHost, Failure, Host, Logger, Time};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -35,7 +35,9 @@ pub async fn load_initial_state<H: Host, D: Disk>(
     logger: &Logger,
 ) -> Result<InitialState, Failure> {
     let host = PeerHost::new(AnyHost::of(host.clone()));
-    match load(config, &host, None, &NoPorts, &mut Released(disk), logger).await? {
+    // This function has no seed, and a repair draws an id.
+    let seed = u64::try_from(host.time().unix().as_nanos()).unwrap_or_default() ^ config.node.id.0;
+    match load(config, &host, None, seed, &NoPorts, &mut Released(disk), logger).await? {
         (state, None) => Ok(state),
         (_, Some(_)) => Err(Failure::new("only `start` supports rollback mode: disable it first")),
     }

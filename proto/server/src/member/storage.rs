@@ -8,6 +8,7 @@ use keel_core::{Index, NodeId, Planner};
 use keel_host::Failure;
 use keel_host::disk::{DiskFailure, damaged, damaged_at};
 use keel_host::storage::{Disk, StageRecord, Storage};
+use std::io::ErrorKind;
 use std::path::Path;
 
 /// Reads everything that the planner needs, and executes the plans that must precede all others. It keeps
@@ -91,8 +92,16 @@ pub(super) fn record(disk: &mut dyn StageRecord, stage: StartStage) -> Result<()
         disk.settled()?;
     }
     let text = stage.encode();
-    if text.is_some() || disk.autopilot_note()?.is_some() {
-        disk.set_autopilot_note(text.as_deref())?;
+    if text.is_none() && disk.autopilot_note()?.is_none() {
+        return Ok(());
     }
-    Ok(())
+    match (disk.set_autopilot_note(text.as_deref()), stage) {
+        // A released program's disk may have no place for it. An interrupted repair then needs `member add`.
+        (Err(failure), StartStage::Rejoining(_))
+            if failure.source.kind() == ErrorKind::Unsupported =>
+        {
+            Ok(())
+        }
+        (result, _) => Ok(result?),
+    }
 }

@@ -34,7 +34,13 @@ const REMEDIES: [(Remedy, &[&str]); 11] = [
     (Remedy::Confirm, &["recover --moved"]),
     (
         Remedy::StartOthers,
-        &["start etcd there", "other members run", "start the other", "start it"],
+        &[
+            "start etcd there",
+            "other members run",
+            "stop this member",
+            "start the other",
+            "start it",
+        ],
     ),
     (Remedy::AlignFlags, &["--autopilot-peers", "all members' flags"]),
     (Remedy::Recover, &["autopilot recover`", "recover --lost"]),
@@ -110,12 +116,12 @@ impl Site<'_> {
     ) -> Option<()> {
         match remedy {
             Remedy::Confirm if self.has_own_name(at) => self.confirm(at, details),
-            Remedy::Recover if self.has_own_name(at) => self.recover(details),
+            Remedy::Recover => self.recover(details),
             _ => None,
         }
     }
 
-    pub(super) fn has_own_name(&self, at: usize) -> bool {
+    fn has_own_name(&self, at: usize) -> bool {
         self.deployment_name(self.layout.machines[at].tenant) != self.deployment_name(Tenant::Ours)
     }
 

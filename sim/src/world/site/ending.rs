@@ -113,14 +113,12 @@ impl Site<'_> {
         self.has_served(since) && !members.is_empty() && members.iter().all(says_so)
     }
 
-    /// It is owed a cluster if it has a name of its own, and its volumes are of different members of one cluster.
+    /// It is owed a cluster if its volumes are of different members of one cluster.
     fn neighbour_serves(&self, since: Instant) -> bool {
         let machines = self.layout.select(|it| !it.is_ours());
         let held = Vec::from_iter(machines.iter().map(|at| self.records.volumes[*at].member));
         let is_owed = match held[..] {
-            [Some(one), Some(other)] => {
-                self.has_own_name(machines[0]) && one.0 == other.0 && one != other
-            }
+            [Some(one), Some(other)] => one.0 == other.0 && one != other,
             [single] => single.is_some(),
             _ => false,
         };

@@ -84,8 +84,9 @@ impl Site<'_> {
         volume.ran_until = now;
         self.records.ran_until.insert(status.id, now);
         let history = self.records.clusters.get_mut(&cluster).expect("its start was noted");
-        if status.leader == status.id && (status.term > history.led || volume.owes.is_some()) {
-            history.led = history.led.max(status.term);
+        if status.leader == status.id
+            && (history.led.insert((status.term, status.id)) || volume.owes.is_some())
+        {
             let has_forgotten =
                 |at: usize| self.records.volumes[at].owes.is_some() && self.status(at).is_some();
             if self.layout.ours().into_iter().any(has_forgotten) {

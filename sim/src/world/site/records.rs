@@ -4,7 +4,7 @@ use super::actions::DiskCopy;
 use bytes::Bytes;
 use keel_core::members::Member;
 use keel_core::{Index, Instant, NodeId, Term, View};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What no raft survives. These are the judge's only excuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +27,8 @@ pub(super) struct ClusterHistory {
     pub(super) is_ours: bool,
     /// The newest state that any member has applied.
     pub(super) newest: View,
-    /// The last term that has had a leader.
-    pub(super) led: Term,
+    /// The leaders that it has had.
+    pub(super) led: BTreeSet<(Term, NodeId)>,
     /// The acknowledged keys, by revision.
     pub(super) writes: BTreeMap<i64, Bytes>,
     /// When the last of them was sent.

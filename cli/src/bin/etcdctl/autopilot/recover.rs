@@ -51,7 +51,7 @@ pub(crate) struct RecoverArgs {
     /// Only confirm that members have moved to new peer URLs; never make a new cluster
     #[arg(long, conflicts_with = "lost")]
     moved: bool,
-    /// Only make a new cluster, even of a survivor at a new peer URL
+    /// Only make a new cluster, even of a survivor at a new peer URL or of a clone
     #[arg(long)]
     lost: bool,
     #[command(flatten)]
@@ -72,7 +72,8 @@ impl RecoverArgs {
         let DetailedPage { page, moved, .. } = details;
         let urls_of =
             |state| page.members.iter().filter(move |it| it.state == state).map(|it| &it.url);
-        if !moved.is_empty() {
+        let is_clone = self.lost && page.best_survivor.is_some();
+        if !moved.is_empty() && !is_clone {
             // A member that has stayed may be a survivor among stale copies.
             let is_meant = self.moved || !self.lost && urls_of("running").next().is_none();
             return is_meant.then_some(QuorumRemedy::ConfirmMove).ok_or(

@@ -1,18 +1,22 @@
 //! The autopilot's side of the peer port: it gives this member's report, and notes who has asked from where.
 
 use super::PeerHost;
+use super::process_mark::{ProcessMark, claim};
 use super::quarantine::Copies;
-use super::report::{REPORT_PATH, ReportJson};
+use super::report::{ContestJson, REPORT_PATH, ReportJson};
 use super::survey::ask;
 use crate::Handle;
 use crate::api::{RequestBody, page_response};
 use crate::member::config::AutopilotConfig;
+use crate::member::links::SharedRoutes;
 use crate::member::service::BoxedService;
 use crate::peer::headers::{self, PeerIdentity};
 use crate::telemetry::health;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
-use keel_core::autopilot::{Deployment, MemberSettings, MemberStage, Peers, Report, Running};
+use keel_core::autopilot::{
+    ClaimStage, Claims, Contest, Deployment, MemberSettings, MemberStage, Peers, Report, Running,
+};
 use keel_core::members::Cluster;
 use keel_core::{Instant, NodeId};
 use keel_host::{Host, Time};
@@ -22,7 +26,7 @@ use keel_wire::messages::autopilot::{
 use keel_wire::messages::urls;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 use tonic::body::Body;
@@ -43,12 +47,15 @@ pub(in crate::member) struct Exchange {
     pub(super) copies: Copies,
     /// The timeout of a request to a peer.
     pub(super) timeout: Duration,
+    /// The time within which every member that knows of this one asks it.
+    pub(super) round: Duration,
     declared: RefCell<Peers>,
     source: RefCell<ReportSource>,
     activity: RefCell<String>,
     callers: RefCell<BTreeMap<String, CallingPeer>>,
-    /// The [occupants](keel_core::autopilot::Survey::occupants) in the last survey.
-    pub(super) occupants: RefCell<BTreeMap<String, NodeId>>,
+    pub(super) claims: RefCell<Claims>,
+    pub(super) mark: Cell<ProcessMark>,
+    pub(super) routes: SharedRoutes,
     /// By peer URL, where declared members have last answered.
     last_addresses: RefCell<BTreeMap<String, SocketAddr>>,
     /// The peer URLs of those that were found at a new address since the last survey.
@@ -84,6 +91,8 @@ struct CallingPeer {
     is_stranger: bool,
     /// Whether its last call named a cluster.
     has_cluster: bool,
+    /// How often it has called since it first failed to answer; `None` while it answers.
+    calls_while_silent: Option<u32>,
 }
 
 impl Exchange {
@@ -91,19 +100,25 @@ impl Exchange {
         host: PeerHost,
         url: &str,
         config: &AutopilotConfig,
-        timeout: Duration,
+        election: Duration,
+        process: u64,
     ) -> Self {
+        let timeout = election + Duration::from_secs(1);
+        let (round, deployment) = (timeout + election, config.deployment.stamp());
         Exchange {
             host,
             url: url.to_owned(),
             deployment: config.deployment.clone(),
             copies: Copies::default(),
             timeout,
+            round,
             declared: RefCell::new(config.peers.clone()),
             source: RefCell::new(ReportSource::Starting(MemberStage::Damaged)),
             activity: RefCell::default(),
             callers: RefCell::default(),
-            occupants: RefCell::default(),
+            claims: RefCell::new(Claims::new(round, election)),
+            mark: Cell::new(ProcessMark { process, stage: ClaimStage::Starting, deployment }),
+            routes: SharedRoutes::default(),
             last_addresses: RefCell::default(),
             moved: RefCell::default(),
             settings: Cell::default(),
@@ -173,7 +188,13 @@ impl Exchange {
             MemberStage::Damaged | MemberStage::Recovering => (0, NodeId::NONE),
         };
         let peer_urls = url.into_iter().collect();
-        PeerIdentity { cluster, member, peer_urls }.request_headers(NodeId::NONE)
+        let mut headers = PeerIdentity { cluster, member, peer_urls }.request_headers(NodeId::NONE);
+        self.mark.get().write(&mut headers);
+        headers
+    }
+
+    pub(super) fn set_claim(&self, stage: ClaimStage) {
+        self.mark.update(|mark| ProcessMark { stage, ..mark });
     }
 
     /// The peer URLs of those that have asked lately. A member that nobody has declared yet is found so.
@@ -188,10 +209,24 @@ impl Exchange {
         self.callers().into_iter().filter(|url| self.callers.borrow()[url].has_cluster).collect()
     }
 
-    /// Has the address of a peer's next call checked, since its name no longer leads to it.
-    pub(super) fn recheck_caller(&self, url: &str) {
+    /// Those of these that keep calling, and do not answer. A member that starts calls once before it listens.
+    pub(super) fn unreached(&self) -> Peers {
+        let (now, callers) = (self.host.time().now(), self.callers.borrow());
+        let is_unreached = |it: &CallingPeer| {
+            it.has_cluster
+                && !it.is_stranger
+                && it.calls_while_silent > Some(1)
+                && now.since(it.called) < self.round
+        };
+        callers.iter().filter(|(_, it)| is_unreached(it)).map(|(url, _)| url.clone()).collect()
+    }
+
+    /// If a peer has not answered, the address of its next call is checked, since its name no longer leads to it.
+    pub(super) fn note_answer(&self, url: &str, has_answered: bool) {
         if let Some(caller) = self.callers.borrow_mut().get_mut(url) {
-            caller.translated = None;
+            caller.translated.take_if(|_| !has_answered);
+            caller.calls_while_silent =
+                caller.calls_while_silent.or(Some(0)).filter(|_| !has_answered);
         }
     }
 
@@ -222,6 +257,15 @@ impl Exchange {
                     (&Method::POST, RESTORE_COPY_PATH | DELETE_COPY_PATH) => {
                         exchange.change_quarantine(request).await
                     }
+                    (_, path)
+                        if path.starts_with("/raft")
+                            && exchange.is_from_impostor(request.headers()) =>
+                    {
+                        text_response(
+                            StatusCode::PRECONDITION_FAILED,
+                            "this member id runs at another peer URL",
+                        )
+                    }
                     _ => rest(request, client).await,
                 }
             }
@@ -241,14 +285,39 @@ impl Exchange {
         .with_settings(self.settings.get());
         report.set_deployment(&self.deployment);
         report.quarantine.clone_from(&self.copies.statuses.borrow());
-        let [member, cluster] = asker;
-        if let Some(url) = headers::peer_urls(headers).pop()
-            && self.occupants.borrow().get(&url).is_none_or(|occupant| *occupant == member)
-        {
+        report.unreached = self.unreached();
+        report.contest = Rc::clone(&self).hear_call(headers, asker, from).map(ContestJson::from);
+        let body = serde_json::to_string(&report).expect("strings and numbers always become JSON");
+        let mut response = page_response(StatusCode::OK, "application/json", body);
+        self.mark.get().write(response.headers_mut());
+        response
+    }
+
+    /// Returns the contest that the caller loses.
+    fn hear_call(
+        self: Rc<Self>,
+        headers: &HeaderMap,
+        [member, cluster]: [NodeId; 2],
+        from: Option<IpAddr>,
+    ) -> Option<Contest> {
+        let (url, mark) = (headers::peer_urls(headers).pop()?, ProcessMark::read(headers));
+        // A call without an address has come through a socket of this machine.
+        let claim = claim(mark, url.clone(), member, from.or(Some(Ipv4Addr::LOCALHOST.into())));
+        let names = [mark.map_or(0, |it| it.deployment), self.mark.get().deployment];
+        if !names.contains(&0) && names[0] != names[1] && !self.claims.borrow().is_listed(&claim) {
+            return None;
+        }
+        let is_withdrawn = claim.stage == ClaimStage::Withdrawn;
+        let contest = self.claims.borrow_mut().hear(self.host.time().now(), claim);
+        if contest.is_none() && !is_withdrawn {
             self.note_caller(url, from, cluster != NodeId::NONE);
         }
-        let body = serde_json::to_string(&report).expect("strings and numbers always become JSON");
-        page_response(StatusCode::OK, "application/json", body)
+        contest
+    }
+
+    fn is_from_impostor(&self, headers: &HeaderMap) -> bool {
+        headers::sender_id(headers)
+            .is_some_and(|id| self.routes.is_impostor(id, &headers::peer_urls(headers)))
     }
 
     fn note_caller(self: Rc<Self>, url: String, from: Option<IpAddr>, has_cluster: bool) {
@@ -267,7 +336,9 @@ impl Exchange {
             translated: None,
             is_stranger: false,
             has_cluster,
+            calls_while_silent: None,
         });
+        caller.calls_while_silent = caller.calls_while_silent.map(|it| it.saturating_add(1));
         caller.has_cluster = has_cluster;
         if !caller.is_stranger {
             caller.called = now;

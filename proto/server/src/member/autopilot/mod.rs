@@ -12,6 +12,7 @@ mod addresses;
 mod client_gate;
 mod exchange;
 mod page;
+mod process_mark;
 mod quarantine;
 mod report;
 mod running;
@@ -26,11 +27,12 @@ pub(super) use running::PilotEnd;
 
 use super::config::{AutopilotConfig, Config};
 use super::links::SharedRoutes;
+use keel_core::NodeId;
 use keel_core::autopilot::{
     Autopilot, DesiredMembership, MemberSettings, Peers, RecoveryWatch, Survey, Wait,
-    wait_for_leader,
 };
 use keel_core::members::Cluster;
+use keel_core::rng::Rng;
 use keel_host::{Host, Logger, Time};
 use keel_wire::messages::autopilot::DetailedPage;
 use std::rc::Rc;
@@ -51,8 +53,8 @@ pub(super) struct Pilot {
     pub(super) routes: SharedRoutes,
     /// The pause between two surveys.
     interval: Duration,
-    /// For the ids of members and clusters.
-    pub(super) seed: u64,
+    /// The id that the member takes if it gives up its files.
+    next_id: NodeId,
     /// That of the start.
     last_survey: Option<Survey>,
     /// What the page shows in place of "at rest".
@@ -70,20 +72,22 @@ impl Pilot {
     ) -> Option<Self> {
         let (settings, election) = (config.autopilot.clone()?, config.node.election);
         let url = config.advertise_peer_urls.first().expect("a member advertises a peer URL");
-        let timeout = election + Duration::from_secs(1);
-        let exchange = Rc::new(Exchange::new(host.clone(), url, &settings, timeout));
+        // The node draws from the seed itself, and the start from its complement.
+        let mut random = Rng::new((!seed).wrapping_add(1));
+        let next_id = NodeId(random.next_u64().max(1));
+        let exchange =
+            Rc::new(Exchange::new(host.clone(), url, &settings, election, random.next_u64()));
         let requests_auth = settings.root_password.is_some();
         exchange.settings.set(MemberSettings { requests_auth, rollback: None });
         Some(Pilot {
             host: host.clone(),
             surveyor: Surveyor::new(Rc::clone(&exchange)),
+            routes: exchange.routes.clone(),
             exchange,
             autopilot: Autopilot::new(election),
             gate: ClientGate::new(),
-            routes: SharedRoutes::default(),
             interval: election / 2,
-            // The node draws from the same seed.
-            seed: !seed,
+            next_id,
             last_survey: None,
             first_revision: None,
             notice: "",
@@ -113,8 +117,7 @@ impl Pilot {
         self.exchange.moved.take().into_iter().for_each(|url| self.autopilot.on_moved(now, url));
         self.autopilot.complete(&mut survey);
         self.routes.observe(&survey);
-        let sick = self.surveyor.sicknesses().keys().cloned().collect();
-        self.autopilot.observe_with_sick(now, &survey, &sick);
+        self.autopilot.observe_with(now, &survey, &self.surveyor.signs);
         let size = committed.map_or(0, |it| it.peers.len()).max(survey.own().declared.len());
         self.review_copies(&survey, size);
         survey
@@ -128,27 +131,22 @@ impl Pilot {
         let mut activities = self.surveyor.activities().clone();
         activities.insert(survey.me.clone(), activity);
         let (health, sicknesses) = (self.autopilot.health(), self.surveyor.sicknesses());
-        let mut page = page::page(survey, health, committed, &activities, sicknesses);
+        let signs = &self.surveyor.signs;
+        let mut page = page::page(survey, signs, health, committed, &activities, sicknesses);
         if page.activity.is_empty() {
             page.activity.push_str(self.notice);
         }
         let places = page.members.iter().map(|member| &member.url);
-        let strangers =
-            places.filter(|url| self.surveyor.strangers.contains(*url)).cloned().collect();
+        let strangers = places.filter(|url| signs.strangers.contains(*url)).cloned().collect();
         let mut quarantine =
             [&self.exchange.copies.statuses.borrow()[..], &self.surveyor.copies].concat();
         quarantine.sort_by(|one, other| one.url.cmp(&other.url));
         let deployment = self.settings.deployment.name().to_owned();
-        let moved = match wait_for_leader(survey) {
+        let moved = match signs.wait_for_leader(survey) {
             Wait::Confirmation(urls) => urls,
             _ => Vec::new(),
         };
         self.settings.status.set(DetailedPage { page, deployment, strangers, quarantine, moved });
-    }
-
-    /// The time within which every member that knows of this one asks it.
-    fn round(&self) -> Duration {
-        self.exchange.timeout + self.interval * 2
     }
 
     pub(super) async fn pause(&self) {

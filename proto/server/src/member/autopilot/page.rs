@@ -2,7 +2,7 @@
 
 use keel_core::NodeId;
 use keel_core::autopilot::{
-    DesiredMembership, Health, MemberStage, Peers, Report, Survey, Wait, best_survivor,
+    DesiredMembership, Health, MemberStage, Peers, Report, Signs, Survey, Wait,
 };
 use keel_core::members::Member;
 use keel_wire::messages::autopilot::{MemberStatus, StatusPage};
@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 /// The page of the member that has made a survey. The maps have what each member says, by its URL.
 pub(super) fn page(
     survey: &Survey,
+    signs: &Signs,
     health: &Health,
     committed: Option<&DesiredMembership>,
     activities: &BTreeMap<String, String>,
@@ -45,7 +46,7 @@ pub(super) fn page(
         healthy_voters: health.healthy_voters,
         failure_tolerance: health.failure_tolerance(),
         activity: activities.find(|activity| !activity.is_empty()).cloned().unwrap_or_default(),
-        best_survivor: best_survivor(survey).cloned(),
+        best_survivor: signs.best_survivor(survey).cloned(),
         members,
     }
 }

@@ -1,13 +1,14 @@
 //! A member's report as it travels between members.
 
 use keel_core::autopilot::{
-    Deployment, Descent, MemberSettings, MemberStage, Peers, Report, Running,
+    Contest, Deployment, Descent, MemberSettings, MemberStage, Peers, Report, Running,
 };
 use keel_core::members::Cluster;
 use keel_core::{Index, NodeId, Term};
 use keel_wire::messages::autopilot::CopyStatus;
 use keel_wire::messages::members;
 use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
 
 /// The path at which a member gives its report.
 pub(super) const REPORT_PATH: &str = "/autopilot/report";
@@ -25,11 +26,37 @@ pub(super) struct ReportJson {
     stage: StageJson,
     /// Earlier releases send none.
     settings: Option<SettingsJson>,
-    /// Earlier releases send neither of these.
+    /// Earlier releases send none of the rest.
     #[serde(default)]
     deployment: Option<DeploymentJson>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) quarantine: Vec<CopyStatus>,
+    /// The members that call it, and that it cannot call back.
+    #[serde(default, skip_serializing_if = "Peers::is_empty")]
+    pub(super) unreached: Peers,
+    /// Set if it knows another machine under the URL of the one that asks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) contest: Option<ContestJson>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct ContestJson {
+    url: String,
+    holder: u64,
+    addresses: [Option<IpAddr>; 2],
+    is_proven: bool,
+}
+
+impl From<Contest> for ContestJson {
+    fn from(Contest { url, holder, addresses, is_proven }: Contest) -> ContestJson {
+        ContestJson { url, holder: holder.0, addresses, is_proven }
+    }
+}
+
+impl From<ContestJson> for Contest {
+    fn from(ContestJson { url, holder, addresses, is_proven }: ContestJson) -> Contest {
+        Contest { url, holder: NodeId(holder), addresses, is_proven }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -109,6 +136,8 @@ impl ReportJson {
             settings: None,
             deployment: None,
             quarantine: Vec::new(),
+            unreached: Peers::new(),
+            contest: None,
         }
     }
 

@@ -5,13 +5,12 @@ use super::{Exchange, Pilot, label_files};
 use crate::Handle;
 use crate::member::storage::record;
 use keel_core::autopilot::{
-    CopyLabel, DesiredMembership, QuarantineReason, Relocation, Removal, Standing, Step, Survey,
-    Wait, best_survivor, must_yield, rival_to_report, wait_for_leader,
+    ClaimStage, CopyLabel, DesiredMembership, QuarantineReason, Relocation, Removal, Standing,
+    Step, Survey, Wait, must_yield, rival_to_report,
 };
 use keel_core::members::{Cluster, Member};
 use keel_core::node::with_desired_membership;
 use keel_core::raft::ChangeStep;
-use keel_core::rng::Rng;
 use keel_core::startup::{StartStage, Vacancy};
 use keel_core::{Index, NodeId, Order, Refusal, Term};
 use keel_host::storage::Storage;
@@ -38,16 +37,16 @@ impl Pilot {
         release: Box<dyn FnOnce()>,
     ) -> PilotEnd {
         self.exchange.report_from(ReportSource::Running(handle.clone()));
+        self.exchange.set_claim(ClaimStage::Running);
+        self.surveyor.signs.has_foreign_files = false;
         self.check_restored(&handle.latest().cluster);
         // A request that came too late for the start must not take effect with a later recovery.
         self.take_requested_copy();
         self.exchange.must_recover.set(false);
         self.exchange.best_survivor.take();
         let (cluster, restart) = (handle.latest().cluster.id, self.settings.restart.clone());
-        // The start has drawn from the seed itself.
-        let next_id = NodeId(Rng::new(self.seed.wrapping_add(1)).next_u64().max(1));
         let (exchange, logger) = (self.exchange(), self.logger.clone());
-        let end = PilotEnd { exchange, cluster, restart, next_id, logger };
+        let end = PilotEnd { exchange, cluster, restart, next_id: self.next_id, logger };
         self.host.clone().spawn(async move {
             let work = async {
                 if self.run(&handle).await {
@@ -75,12 +74,14 @@ impl Pilot {
             if desired.is_some_and(|it| self.autopilot.must_drain(now, &survey, &it)) {
                 return true;
             }
-            self.exchange.best_survivor.replace(best_survivor(&survey).cloned());
+            self.exchange
+                .best_survivor
+                .replace(self.surveyor.signs.best_survivor(&survey).cloned());
             self.act(handle, &survey).await;
             self.pause().await;
         }
         // Each of the others asks once more, and so knows why this member falls silent.
-        self.host.time().sleep(self.round()).await;
+        self.host.time().sleep(self.exchange.round).await;
         false
     }
 
@@ -123,7 +124,10 @@ impl Pilot {
                     self.exchange.has_yielded.set(keeps_files);
                     peer
                 }
-                None => return Some(survey),
+                None => match self.surveyor.signs.twin(status.id).filter(|it| it.is_proven) {
+                    Some(twin) => &twin.url,
+                    None => return Some(survey),
+                },
             },
             Standing::Contested(peer) => {
                 self.exchange.has_yielded.set(keeps_files);
@@ -150,13 +154,13 @@ impl Pilot {
             return self.attempt(handle, survey, committed, activity, change).await;
         }
         let is_led = survey.own().running().is_some_and(|it| it.leader != NodeId::NONE);
-        let step = match (self.autopilot.lead(now, survey, committed), rival_to_report(survey)) {
-            (None | Some(Step::Rest | Step::Wait(_)), Some(url)) => {
-                Step::Wait(Wait::Foreign(url.clone()))
-            }
+        let contest = self.exchange.claims.borrow().open_contest(now).map(|it| it.wait());
+        let conflict = contest.or_else(|| rival_to_report(survey).cloned().map(Wait::Foreign));
+        let step = match (self.autopilot.lead(now, survey, committed), conflict) {
+            (None | Some(Step::Rest | Step::Wait(_)), Some(conflict)) => Step::Wait(conflict),
             (Some(step), _) => step,
             (None, None) if is_led => Step::Rest,
-            (None, None) => Step::Wait(wait_for_leader(survey)),
+            (None, None) => Step::Wait(self.surveyor.signs.wait_for_leader(survey)),
         };
         let activity = describe(&step, cluster);
         self.attempt(handle, survey, committed, activity, carry_out(handle, cluster, step)).await;
@@ -257,6 +261,22 @@ async fn update(
 }
 
 impl PilotEnd {
+    /// One message has contradicted the files. The next start asks its sender.
+    pub(in crate::member) fn doubt(
+        self,
+        disk: &mut dyn Storage,
+        reason: QuarantineReason,
+        by: NodeId,
+    ) -> Result<(), Failure> {
+        self.logger.warn(
+            "restarting: a leader contradicts the log of this member",
+            &[("leader-id", by.to_string().into())],
+        );
+        record(disk, StartStage::Contradicted { by, reason })?;
+        self.restart.trigger();
+        Ok(())
+    }
+
     /// Gives up files that are proven to be of no use, and asks the process for another start.
     pub(in crate::member) fn retire(
         self,

@@ -2,10 +2,11 @@
 
 use super::Pilot;
 use super::exchange::ReportSource;
-use keel_core::autopilot::{MemberSettings, MemberStage, Running, best_survivor, wait_for_place};
+use keel_core::autopilot::{ClaimStage, MemberSettings, MemberStage, Running, wait_for_place};
 use keel_core::members::Cluster;
 use keel_core::startup::{StartEvent, StartMachine, StartPhase};
 use keel_core::{Boot, Command, Entry, Instant, NodeId, Payload};
+use keel_host::storage::StartRecord;
 use keel_host::{Host, Time};
 
 const NOT_RESTORED: &str = "not restoring --autopilot-restore-from: the cluster has other data; to replace \
@@ -14,6 +15,31 @@ const NOT_RESTORED: &str = "not restoring --autopilot-restore-from: the cluster 
 impl Pilot {
     pub(in crate::member) fn announce(&self, stage: MemberStage) {
         self.exchange.report_from(ReportSource::Starting(stage));
+    }
+
+    pub(in crate::member) fn withdraw(&self, is_withdrawn: bool) {
+        self.exchange.set_claim(if is_withdrawn {
+            ClaimStage::Withdrawn
+        } else {
+            ClaimStage::Starting
+        });
+    }
+
+    /// Notes whether the files that were read have last run in another deployment.
+    pub(in crate::member) fn check_stamp(&mut self, disk: &dyn StartRecord) {
+        let own = self.settings.deployment.stamp();
+        self.surveyor.signs.has_foreign_files = disk.deployment_stamp().is_some_and(|it| it != own);
+    }
+
+    /// Makes the files this deployment's. A full disk must not keep the member from running.
+    pub(in crate::member) fn stamp_files(&self, disk: &mut dyn StartRecord) {
+        let own = self.settings.deployment.stamp();
+        if disk.deployment_stamp() != Some(own)
+            && let Err(why) = disk.set_deployment_stamp(own)
+        {
+            self.logger
+                .warn("cannot store the deployment's name", &[("error", why.to_string().into())]);
+        }
     }
 
     /// Reports the member that the files hold.
@@ -54,15 +80,17 @@ impl Pilot {
 
     /// Asks the peers, who can reach this member since `opened`.
     pub(in crate::member) async fn ask(&mut self, opened: Instant) -> StartEvent {
-        let has_listened = self.host.time().now().since(opened) >= self.round();
+        let has_listened = self.host.time().now().since(opened) >= self.exchange.round;
         let survey = self.survey(None).await;
-        // Survivors at new peer URLs do not run without a majority, so they take the request here.
-        let survivor = best_survivor(&survey).filter(|_| wait_for_place(&survey, false).is_some());
+        // Survivors at new peer URLs or with a contradicted log do not run, so they take the request here.
+        let is_withdrawn = self.exchange.mark.get().stage == ClaimStage::Withdrawn;
+        let signs = self.surveyor.signs.clone();
+        let survivor = signs
+            .best_survivor(&survey)
+            .filter(|_| is_withdrawn || wait_for_place(&survey, &signs, false).is_some());
         self.exchange.best_survivor.replace(survivor.cloned());
         self.last_survey = Some(survey.clone());
-        let (callers, strangers) =
-            (self.exchange.callers_with_cluster(), self.surveyor.strangers.clone());
-        StartEvent::Surveyed { survey, has_listened, callers, strangers }
+        StartEvent::Surveyed { survey, has_listened, signs }
     }
 
     /// Hands on what an operator has asked for since the last survey.

@@ -1,13 +1,15 @@
 //! Asks the other members for their reports, all at once.
 
+use super::process_mark::{ProcessMark, claim};
 use super::report::{REPORT_PATH, ReportJson};
 use super::{Exchange, PeerHost};
 use crate::member::links::member_list::{LIST_MAX, ask_on};
 use futures_util::future::join_all;
 use http::{HeaderMap, Method, StatusCode};
+use keel_core::NodeId;
 use keel_core::autopilot::{
-    Deployment, DesiredMembership, MemberSettings, MemberStage, PeerSettings, Peers, Report,
-    Running, Survey,
+    ClaimStage, Contest, Deployment, DesiredMembership, MemberSettings, MemberStage, PeerSettings,
+    Peers, Report, Running, Signs, Survey,
 };
 use keel_core::members::Member;
 use keel_host::http1::{Connection, read_response_body};
@@ -29,8 +31,8 @@ pub(super) struct Surveyor {
     pub(super) settings: PeerSettings,
     /// The members that the last survey has found listed.
     listed: Vec<Member>,
-    /// Where it has met other deployments.
-    pub(super) strangers: Peers,
+    /// What else the last survey has shown.
+    pub(super) signs: Signs,
     /// The others' quarantined copies.
     pub(super) copies: Vec<CopyStatus>,
 }
@@ -43,9 +45,34 @@ pub(super) struct SurveyAnswer {
     settings: Option<MemberSettings>,
     deployment: Option<Deployment>,
     copies: Vec<CopyStatus>,
+    unreached: Peers,
+    contest: Option<Contest>,
+    mark: Option<ProcessMark>,
 }
 
 impl SurveyAnswer {
+    /// Notes its claim to the URL. Fails if another machine holds that.
+    fn check_claim(self, exchange: &Exchange, url: &String) -> io::Result<SurveyAnswer> {
+        if self.is_from_stranger(exchange, url) {
+            return Ok(self);
+        }
+        let member = match self.report.stage {
+            MemberStage::Running(Running { id, .. }) | MemberStage::Empty { id, .. } => id,
+            MemberStage::Damaged | MemberStage::Recovering => NodeId::NONE,
+        };
+        let claim = claim(self.mark, url.clone(), member, None);
+        let is_withdrawn = claim.stage == ClaimStage::Withdrawn;
+        match exchange.claims.borrow_mut().hear(exchange.host.time().now(), claim) {
+            None if !is_withdrawn => Ok(self),
+            // Without the autopilot it never calls, so nothing would tell its restart from a second machine.
+            _ if self.report.declared.is_empty() => Ok(self),
+            _ => Err(io::Error::other(format!(
+                "the process there does not count, and is {}",
+                self.activity
+            ))),
+        }
+    }
+
     pub(super) fn is_from_stranger(&self, exchange: &Exchange, url: &String) -> bool {
         let own = (&exchange.url, &exchange.report());
         exchange.deployment.is_stranger(own, (url, &self.report), self.deployment.as_ref())
@@ -54,7 +81,7 @@ impl SurveyAnswer {
 
 impl Surveyor {
     pub(super) fn new(exchange: Rc<Exchange>) -> Surveyor {
-        let (connections, activities, sicknesses, settings, strangers, copies) = Default::default();
+        let (connections, activities, sicknesses, settings, signs, copies) = Default::default();
         Surveyor {
             exchange,
             connections,
@@ -62,7 +89,7 @@ impl Surveyor {
             sicknesses,
             settings,
             listed: Vec::new(),
-            strangers,
+            signs,
             copies,
         }
     }
@@ -87,7 +114,12 @@ impl Surveyor {
         let mut survey = Survey { reports: [(me.clone(), exchange.report())].into(), me };
         self.activities.clear();
         self.settings.0.clear();
-        self.strangers.clear();
+        self.signs = Signs {
+            callers: exchange.callers_with_cluster(),
+            unreached: exchange.unreached(),
+            has_foreign_files: self.signs.has_foreign_files,
+            ..Signs::default()
+        };
         self.copies.clear();
         self.sicknesses =
             exchange.sickness().map(|it| (survey.me.clone(), it)).into_iter().collect();
@@ -99,9 +131,20 @@ impl Surveyor {
                         format!("another deployment answers there{}", name.unwrap_or_default());
                     exchange.forget_stranger(&url);
                     self.activities.insert(url.clone(), why);
-                    self.strangers.insert(url);
+                    self.signs.note_stranger(survey.own(), url, &answer.report);
                 }
-                Ok(SurveyAnswer { report, activity, sickness, copies, settings, .. }) => {
+                Ok(SurveyAnswer {
+                    report,
+                    activity,
+                    sickness,
+                    copies,
+                    settings,
+                    unreached,
+                    contest,
+                    ..
+                }) => {
+                    self.signs.callers.extend(unreached);
+                    self.signs.contests.extend(contest);
                     self.copies.extend(copies.into_iter().filter(|copy| copy.url == url));
                     self.settings.0.extend(settings.map(|it| (url.clone(), it)));
                     self.sicknesses.extend(sickness.map(|it| (url.clone(), it)));
@@ -113,7 +156,8 @@ impl Surveyor {
             }
         }
         survey.forget_silent_leaders();
-        exchange.occupants.replace(survey.occupants());
+        exchange.claims.borrow_mut().observe(&survey);
+        self.signs.sick = self.sicknesses.keys().cloned().collect();
         // If any two members of two clusters meet, all of them must.
         let informed = survey.best_informed();
         let foreign = survey
@@ -156,9 +200,8 @@ async fn ask_peer(
     let asked = ask(host, &url, exchange.request_headers(), &mut connection);
     let answer = host.time().within(exchange.timeout, asked).await;
     let answer = answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-    if answer.is_err() {
-        exchange.recheck_caller(&url);
-    }
+    let answer = answer.and_then(|it| it.check_claim(exchange, &url));
+    exchange.note_answer(&url, answer.is_ok());
     if let (Err(_), Some(address)) = (&answer, known) {
         host.forget(&place, address);
     }
@@ -177,7 +220,7 @@ pub(super) async fn ask(
         None => kept.insert(Connection::open(host, url).await?),
     };
     let response = connection.send(Method::GET, REPORT_PATH, headers, Body::empty()).await?;
-    let status = response.status();
+    let (status, mark) = (response.status(), ProcessMark::read(response.headers()));
     let body = read_response_body(response, LIST_MAX).await?;
     let answer = match status {
         StatusCode::NOT_FOUND => {
@@ -189,19 +232,25 @@ pub(super) async fn ask(
                 settings: None,
                 deployment: None,
                 copies: Vec::new(),
+                unreached: Peers::new(),
+                contest: None,
+                mark,
             })
         }
-        _ => parse(&body, url),
+        _ => parse(&body, url, mark),
     };
     answer.ok_or_else(|| io::Error::other("what answers there is not a member with this peer URL"))
 }
 
-fn parse(body: &[u8], url: &str) -> Option<SurveyAnswer> {
+fn parse(body: &[u8], url: &str, mark: Option<ProcessMark>) -> Option<SurveyAnswer> {
     let json = serde_json::from_slice::<ReportJson>(body).ok().filter(|json| json.url == url)?;
     let (activity, sickness) = (json.activity.clone(), json.sickness.clone());
     let (deployment, copies) = (json.deployment(), json.quarantine.clone());
     Some(SurveyAnswer {
         settings: json.settings(),
+        unreached: json.unreached.clone(),
+        contest: json.contest.clone().map(Contest::from),
+        mark,
         report: json.report()?,
         activity,
         sickness,

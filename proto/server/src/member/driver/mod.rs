@@ -162,7 +162,8 @@ impl<H: Host> Driver<H> {
     {
         let ((_, disk), last) = (self.files.planner_and_disk(), self.node.last_entry());
         match self.shutdown.void_because() {
-            Some(reason) => autopilot.retire(disk, reason, last),
+            Some(reason @ QuarantineReason::Removed) => autopilot.retire(disk, reason, last),
+            Some(reason) => autopilot.doubt(disk, reason, self.node.status().leader),
             None => result.and_then(|()| autopilot.finish(disk, last)),
         }
     }

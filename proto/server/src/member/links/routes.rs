@@ -18,6 +18,10 @@ impl SharedRoutes {
         self.lock().as_ref().map_or_else(|| listed.to_vec(), |routes| routes.urls(peer, listed))
     }
 
+    pub(in crate::member) fn is_impostor(&self, sender: NodeId, urls: &[String]) -> bool {
+        self.lock().as_ref().is_some_and(|routes| routes.is_impostor(sender, urls))
+    }
+
     fn lock(&self) -> MutexGuard<'_, Option<Routes>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

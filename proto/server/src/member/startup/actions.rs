@@ -6,7 +6,7 @@ mod refusal;
 pub use read::InitialState;
 
 use super::failure::AttemptError;
-use super::{join, peer_reports, repair};
+use super::{join, peer_reports, rejoin, repair};
 use crate::member::autopilot::{PeerHost, Pilot, label_files};
 use crate::member::config::{AutopilotConfig, Config, InitialMembership};
 use crate::member::links::member_list;
@@ -48,12 +48,13 @@ pub(in crate::member) async fn load(
     config: &Config,
     host: &PeerHost,
     pilot: Option<&mut Pilot>,
+    seed: u64,
     ports: &impl EarlyPorts,
     disk: &mut dyn Storage,
     logger: &Logger,
 ) -> Result<(InitialState, Option<RollbackRunner>), Failure> {
-    let seed = pilot.as_ref().map_or(0, |pilot| pilot.seed);
-    let mut machine = StartMachine::new(flags(config, pilot.is_some()), seed);
+    // The node draws from the same seed.
+    let mut machine = StartMachine::new(flags(config, pilot.is_some()), !seed);
     let exchange = pilot.as_ref().map(|pilot| pilot.exchange());
     let mut starter = Starter { config, host, pilot, disk, logger, kept: Kept::default() };
     let mut announced = None;
@@ -72,6 +73,9 @@ pub(in crate::member) async fn load(
             ControlFlow::Break(term) => break term,
         }
     };
+    if let Some(pilot) = &starter.pilot {
+        pilot.stamp_files(starter.disk);
+    }
     let Kept { member, introduced, .. } = starter.kept;
     member.expect("a member is read before it runs").finish(
         config,
@@ -156,6 +160,14 @@ impl Starter<'_> {
                 }
                 StartAction::Enroll => event = self.enroll().await?,
                 StartAction::CheckArchive => event = self.check_archive().await,
+                StartAction::Propose(proposal) => {
+                    let sent =
+                        rejoin::propose(self.host, self.config, &proposal, self.logger).await;
+                    event = sent.map_or_else(StartEvent::Failed, |()| StartEvent::Done);
+                }
+                StartAction::Withdraw(is_withdrawn) => {
+                    self.pilot.iter().for_each(|pilot| pilot.withdraw(is_withdrawn))
+                }
                 StartAction::Fetch(source) => match self.fetch(source).await {
                     Ok(fetched) => event = self.keep_if_it_fits(phase, fetched)?,
                     Err(AttemptError::Transient(why)) => event = StartEvent::Failed(why),
@@ -189,8 +201,12 @@ impl Starter<'_> {
     }
 
     async fn inspect(&mut self) -> Result<StartEvent, Failure> {
-        // Without the autopilot, version 0.2.0 ran beside the text and let it go stale.
-        let text = if self.pilot.is_some() { self.disk.autopilot_note()? } else { None };
+        // Without the autopilot, version 0.2.0 ran beside the autopilot's texts and let them go stale.
+        let is_of_repair = |text: &str| {
+            matches!(StartStage::decode(Some(text), false), Some(StartStage::Rejoining(_)))
+        };
+        let text =
+            self.disk.autopilot_note()?.filter(|it| self.pilot.is_some() || is_of_repair(it));
         let stage = StartStage::decode(text.as_deref(), self.disk.is_unsettled());
         let stage = stage.ok_or_else(|| Failure::new(refusal::DAMAGED_RECORD))?;
         if let Some(pilot) = &self.pilot {
@@ -236,7 +252,8 @@ impl Starter<'_> {
             ));
         }
         let member = ReadMember::new(files, (cluster, node), self.disk, config, logger)?;
-        if let Some(pilot) = &self.pilot {
+        if let Some(pilot) = &mut self.pilot {
+            pilot.check_stamp(self.disk);
             pilot.announce_rollback(member.rollback.mode(config, &member.boot));
         }
         (self.kept.label.cluster, self.kept.label.last) =
@@ -252,7 +269,7 @@ impl Starter<'_> {
 
     async fn ask(&mut self, phase: StartPhase, began: Instant) -> StartEvent {
         let Some(pilot) = &mut self.pilot else {
-            return StartEvent::Reports(peer_reports::ask_all(self.host, self.config).await);
+            return StartEvent::Reports(peer_reports::ask_all(self.host, self.config, phase).await);
         };
         if let (StartPhase::Vetting, Some(member)) = (phase, &self.kept.member) {
             pilot.announce_member(member.owner, &member.boot);
@@ -294,7 +311,7 @@ impl Starter<'_> {
                 return Ok((id, state.map_err(unread)?));
             }
             StateSource::Repair { id, cluster } => {
-                self.show(format!("being repaired as member {id}"));
+                self.show(format!("joining as member {id}"));
                 let state = repair::fetch(host, self.disk, config, id, &cluster).await;
                 return Ok((id, state.map_err(|why| format!("waiting to be repaired: {why}"))?));
             }

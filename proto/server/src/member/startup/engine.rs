@@ -77,7 +77,7 @@ impl Engine {
         let audit = open_audit_log(config, &host, logger, &metrics)?;
         let any_host = host.erased();
         let routes = pilot.as_ref().map(|pilot| pilot.routes.clone()).unwrap_or_default();
-        let load = actions::load(config, &any_host, pilot, &host.runtime, &mut *disk, logger);
+        let load = actions::load(config, &any_host, pilot, seed, &host.runtime, &mut *disk, logger);
         let (state, rollback) = Box::pin(load).await?;
         let InitialState { node_config: mine, initial_cluster: mut introduced, planner, boot } =
             state;

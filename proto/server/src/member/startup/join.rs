@@ -47,7 +47,7 @@ pub(crate) async fn entry_in_new(
     logger: &Logger,
 ) -> Option<Member> {
     let patience = config.node.election + Duration::from_secs(1);
-    let mut remote = fetch_members(host, config, patience).await?;
+    let remote = fetch_members(host, config, patience).await?;
     // A member that does not serve yet may be the misconfigured one.
     let serves = remote.members.values().any(|member| !member.client_urls.is_empty());
     if serves && remote.id != config.cluster.id {
@@ -62,7 +62,10 @@ pub(crate) async fn entry_in_new(
         logger.error(message, &fields);
         return None;
     }
-    remote.members.remove(&config.node.id)
+    // After a repair, it has another id than its flags give it.
+    let repaired =
+        remote.members.values().find(|it| same_urls(&it.peer_urls, &config.advertise_peer_urls));
+    remote.members.get(&config.node.id).or(repaired).cloned()
 }
 
 /// Returns this member's id and the members of an existing cluster. This member was added to it

@@ -13,5 +13,6 @@ mod join;
 mod peer_reports;
 mod recovery;
 pub mod registry;
+mod rejoin;
 mod repair;
 pub(super) mod server;

@@ -3,7 +3,7 @@
 use crate::member::config::{Config, InitialMembership};
 use crate::member::links::member_list::ask_at;
 use keel_core::members::Member;
-use keel_core::startup::{AskedPeer, InitialFlags, InitialMode, ListReport};
+use keel_core::startup::{AskedPeer, InitialFlags, InitialMode, ListReport, StartPhase};
 use keel_host::Host;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,8 +18,13 @@ pub(super) fn initial_flags(config: &Config) -> InitialFlags {
     InitialFlags { mode, cluster, me: config.node.id, advertised }
 }
 
-/// Asks every other member that the flags name, and every one that those list beside this member.
-pub(super) async fn ask_all<H: Host>(host: &H, config: &Config) -> Vec<AskedPeer> {
+/// Asks every other member that the flags name, and every one that those list beside this member. During a repair
+/// the lists lack it for a while.
+pub(super) async fn ask_all<H: Host>(
+    host: &H,
+    config: &Config,
+    phase: StartPhase,
+) -> Vec<AskedPeer> {
     let flags = initial_flags(config);
     let at = |url: &String| Member { peer_urls: vec![url.clone()], ..Member::default() };
     let named = config.cluster.members.values().cloned().chain(config.repair_from.iter().map(at));
@@ -32,15 +37,22 @@ pub(super) async fn ask_all<H: Host>(host: &H, config: &Config) -> Vec<AskedPeer
         }
         let report = ask(host, config, &member).await;
         let list = report.as_ref().and_then(|report| report.list.as_ref());
-        let with_me = list.filter(|list| list.members.values().any(|it| flags.is_me(it)));
+        let with_me = list.filter(|list| {
+            phase == StartPhase::Repairing || list.members.values().any(|it| flags.is_me(it))
+        });
         unasked.extend(with_me.into_iter().flat_map(|list| list.members.values().cloned()));
         asked.push((member, report));
+    }
+    if phase == StartPhase::Repairing {
+        // Its own URL may lead to another machine, which still runs as this member.
+        let me = Member { peer_urls: flags.advertised, ..Member::default() };
+        asked.extend(ask(host, config, &me).await.map(|report| (me, Some(report))));
     }
     asked
 }
 
 /// Asks a member at each of its peer URLs until it responds.
-pub(super) async fn ask<H: Host>(host: &H, config: &Config, member: &Member) -> Option<ListReport> {
+async fn ask<H: Host>(host: &H, config: &Config, member: &Member) -> Option<ListReport> {
     let timeout = config.node.election + Duration::from_secs(1);
     for url in &member.peer_urls {
         // One that has not replayed its log yet has nothing to report.

@@ -9,7 +9,7 @@ pub(super) const DAMAGED_RECORD: &str = "keel.autopilot in the data directory is
                                          others";
 
 /// For a repair that waits: it cannot tell peers that come back from those that never will.
-pub(super) const STALLED_REPAIR: &str = "start all other voters; if half or more are damaged, follow \
+pub(super) const STALLED_REPAIR: &str = "start the other voters; if half or more are damaged, follow \
                                          the runbook for a lost quorum; if all are, restore a backup, \
                                          or what `etcdutl snapshot salvage` saves";
 

@@ -1,6 +1,5 @@
 //! Why a member has not got a state from the others. Each attempt is repeated later.
 
-use keel_core::{Index, NodeId};
 use keel_wire::files::FileError;
 use std::io;
 use thiserror::Error;
@@ -13,8 +12,6 @@ pub(in crate::member::startup) enum FetchError {
     At { url: String, why: Box<FetchError> },
     #[error("no other member serves clients")]
     NoSource,
-    #[error("member {0} does not report its term: start it, or remove it")]
-    NoTerm(NodeId),
     #[error("not a URL")]
     InvalidUrl,
     /// No response came from its peer port, so it may still answer as to a client.
@@ -33,8 +30,6 @@ pub(in crate::member::startup) enum FetchError {
     Stalled,
     #[error("the cluster found its state corrupt")]
     Corrupt,
-    #[error("its state ends at {}, before {}", end.0, committed.0)]
-    Behind { end: Index, committed: Index },
     /// The core rejects the state.
     #[error("{0}")]
     InvalidState(&'static str),

@@ -1,0 +1,183 @@
+//! Which machine has a peer URL, when several claim it: a replaced host that boots again, or a copy of a whole one.
+//!
+//! DNS may be stale, so members dial a peer at the address from which it calls. They follow only the machine that
+//! holds the URL. Any other one counts as silent, and is told to wait.
+
+use super::leader::SILENCE_PATIENCE;
+use super::{Survey, Wait};
+use crate::types::{Instant, NodeId};
+use alloc::collections::BTreeMap;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::net::IpAddr;
+use core::time::Duration;
+
+/// The most claims that are remembered. Anybody who reaches the peer port can make one.
+const CLAIMS_MAX: usize = 256;
+
+/// What a process does at its URL. A later stage has the better claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(hidden)]
+pub enum ClaimStage {
+    /// It must not vote, and counts as silent.
+    Withdrawn,
+    Starting,
+    Running,
+}
+
+/// A call or an answer in the name of a peer URL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct Claim {
+    pub url: String,
+    /// Where a call has come from.
+    pub address: Option<IpAddr>,
+    /// A random number of each start. etcd and earlier releases send none.
+    pub process: Option<u64>,
+    pub member: NodeId,
+    pub stage: ClaimStage,
+}
+
+/// Two machines that claim one URL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct Contest {
+    pub url: String,
+    /// The member on the machine that holds it.
+    pub holder: NodeId,
+    /// That machine's address, and the other one's.
+    pub addresses: [Option<IpAddr>; 2],
+    /// Whether they have run side by side. Otherwise the holder may have just stopped.
+    pub is_proven: bool,
+}
+
+/// The claims that a member has lately heard.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct Claims {
+    /// The longest time between two calls of a peer.
+    round: Duration,
+    election: Duration,
+    /// The one that was heard last is at the end.
+    heard: Vec<HeardClaim>,
+    listed: BTreeMap<String, NodeId>,
+}
+
+#[derive(Clone, Debug)]
+struct HeardClaim {
+    claim: Claim,
+    first: Instant,
+    /// When it was last heard, the newest time first.
+    times: [Instant; 3],
+}
+
+impl Claims {
+    #[must_use]
+    pub fn new(round: Duration, election: Duration) -> Claims {
+        Claims { round, election, heard: Vec::new(), listed: BTreeMap::new() }
+    }
+
+    /// Takes the member list from a survey.
+    pub fn observe(&mut self, survey: &Survey) {
+        let members = survey.best_informed().into_iter().flat_map(|it| &it.cluster.members);
+        self.listed = members
+            .flat_map(|(id, it)| it.peer_urls.iter().map(|url| (url.clone(), *id)))
+            .collect();
+    }
+
+    /// Whether the cluster lists the claim's member at its URL.
+    #[must_use]
+    pub fn is_listed(&self, claim: &Claim) -> bool {
+        self.listed.get(&claim.url) == Some(&claim.member)
+    }
+
+    /// Notes a claim. Returns the contest that it loses, if any.
+    pub fn hear(&mut self, now: Instant, claim: Claim) -> Option<Contest> {
+        let mut heard = HeardClaim { claim, first: now, times: [now; 3] };
+        if let Some(at) = self.heard.iter().position(|it| it.claim.is_of_same_process(&heard.claim))
+        {
+            let HeardClaim { claim, first, times } = self.heard.remove(at);
+            heard.claim.address = heard.claim.address.or(claim.address);
+            (heard.first, heard.times) = (first, [now, times[0], times[1]]);
+        }
+        self.heard.retain(|it| now.since(it.times[0]) < self.election * SILENCE_PATIENCE);
+        if self.heard.len() == CLAIMS_MAX {
+            self.heard.remove(0);
+        }
+        let contest = self.lost_by(now, &heard, &self.heard);
+        self.heard.push(heard);
+        contest
+    }
+
+    /// A contest of two machines that both still run, for the status.
+    #[must_use]
+    pub fn open_contest(&self, now: Instant) -> Option<Contest> {
+        let live = || self.heard.iter().filter(|it| now.since(it.times[0]) < self.round);
+        live().find_map(|it| self.lost_by(now, it, live()).filter(|it| it.is_proven))
+    }
+
+    fn lost_by<'a>(
+        &self,
+        now: Instant,
+        one: &HeardClaim,
+        others: impl IntoIterator<Item = &'a HeardClaim>,
+    ) -> Option<Contest> {
+        let rank = |it: &HeardClaim| {
+            let Claim { stage, process, .. } = it.claim;
+            (
+                stage != ClaimStage::Withdrawn,
+                self.is_listed(&it.claim),
+                stage,
+                Reverse(it.first),
+                process,
+            )
+        };
+        // One message proves nothing: it may have been under way when its sender stopped.
+        let is_proven = |it: &HeardClaim| it.times[2] > one.first.max(it.first).after(self.round);
+        // A machine that has lost does not get its turn when the holder restarts.
+        let holds = |it: &&HeardClaim| {
+            is_proven(it)
+                || now.since(it.times[0]) < self.round && !one.claim.may_be_restart_of(&it.claim)
+        };
+        let better =
+            others.into_iter().filter(|it| it.claim.url == one.claim.url && rank(it) > rank(one));
+        let holder = better
+            .filter(holds)
+            .max_by_key(|it| (is_proven(it), rank(it)))
+            .filter(|_| !mutant!(LastCallerWins))?;
+        Some(Contest {
+            url: one.claim.url.clone(),
+            holder: holder.claim.member,
+            addresses: [holder.claim.address, one.claim.address],
+            is_proven: is_proven(holder),
+        })
+    }
+}
+
+impl Claim {
+    /// Behind a proxy all machines have one address, so only a proof tells two of them from a restart.
+    fn may_be_restart_of(&self, other: &Claim) -> bool {
+        self.address.is_some() && self.address == other.address
+            || other.process.is_none() && self.member == other.member
+    }
+
+    fn is_of_same_process(&self, other: &Claim) -> bool {
+        (&self.url, self.process) == (&other.url, other.process)
+            && (self.process.is_some() || self.member == other.member)
+    }
+}
+
+impl Contest {
+    /// What the status says about it.
+    #[must_use]
+    pub fn wait(&self) -> Wait {
+        let machine = |address: Option<IpAddr>| {
+            address.map_or_else(|| "the one that DNS names".into(), |it| it.to_string())
+        };
+        match self.is_proven {
+            true => Wait::Twins(self.url.clone(), self.addresses.map(machine)),
+            false => Wait::Predecessor(machine(self.addresses[0])),
+        }
+    }
+}

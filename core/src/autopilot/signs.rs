@@ -1,0 +1,75 @@
+//! What a member learns in a survey besides the reports, and how that changes what it waits for.
+
+use super::health::newest_log;
+use super::location::is_at_listed_url;
+use super::{Contest, Peers, Report, Survey, Wait, best_survivor, wait_for_leader};
+use crate::types::NodeId;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// Signs of other machines.
+#[derive(Clone, Debug, Default)]
+pub struct Signs {
+    /// The peers that have lately called this member, or one that answers, as members of a cluster.
+    pub callers: Peers,
+    /// Those that keep calling this member, and cannot be called back. They are alive.
+    pub unreached: Peers,
+    /// Where other deployments have answered.
+    pub strangers: Peers,
+    /// The members that do not count for the quorum.
+    pub sick: Peers,
+    /// The contests for its own URL that this member loses at its peers.
+    pub contests: Vec<Contest>,
+    /// Whether its files have last run under another deployment's name, or their original still does.
+    pub has_foreign_files: bool,
+}
+
+impl Signs {
+    /// Takes in the report of another deployment. It may come from the original of this member's files.
+    pub fn note_stranger(&mut self, own: &Report, url: String, report: &Report) {
+        self.has_foreign_files |= own.running().zip(report.running()).is_some_and(|(own, it)| {
+            (own.cluster.id, own.id) == (it.cluster.id, it.id)
+                && own.lists_at(own.id, &url) == Some(true)
+        });
+        self.strangers.insert(url);
+    }
+
+    /// The contest with a machine that has the same id. Raft keeps any other one from voting in its place.
+    #[must_use]
+    pub fn twin(&self, id: NodeId) -> Option<&Contest> {
+        self.contests.iter().filter(|it| it.holder == id).max_by_key(|it| it.is_proven)
+    }
+
+    /// Whether the member's files were copied here from another deployment. A new name alone is a rename, and a new
+    /// URL alone is a move.
+    pub(super) fn is_clone(&self, survey: &Survey) -> bool {
+        self.has_foreign_files && !is_at_listed_url(survey) && !mutant!(ClonePassesForMove)
+    }
+
+    /// What a member that knows no leader waits for.
+    #[must_use]
+    pub fn wait_for_leader(&self, survey: &Survey) -> Wait {
+        let voters = survey.best_informed().into_iter().flat_map(|it| it.cluster.voters());
+        let unreached =
+            voters.flat_map(|(_, it)| &it.peer_urls).find(|url| self.unreached.contains(*url));
+        match (wait_for_leader(survey), unreached) {
+            (Wait::Quorum | Wait::Confirmation(_), Some(url)) => Wait::Unreached(url.clone()),
+            (Wait::Quorum | Wait::Confirmation(_), None) if self.is_clone(survey) => Wait::Clone,
+            (wait, _) => wait,
+        }
+    }
+
+    /// The member of which an operator may make a new cluster.
+    #[must_use]
+    pub fn best_survivor<'a>(&self, survey: &'a Survey) -> Option<&'a String> {
+        match self.wait_for_leader(survey) {
+            Wait::Clone => newest_log(survey),
+            // Nothing tells copies of an unnamed deployment, or of an earlier release, from a move.
+            Wait::Confirmation(moved) if survey.running().all(|(url, _)| moved.contains(url)) => {
+                newest_log(survey)
+            }
+            Wait::Unreached(_) => None,
+            _ => best_survivor(survey),
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Which of several machines holds the URL of member 3.
+
+use super::*;
+use core::net::IpAddr;
+
+/// Each process is `SECONDS ADDRESS MEMBER STAGE`, and calls once a second. Returns what the last one is last told.
+fn verdict(processes: &[&str]) -> &'static str {
+    let (mut claims, mut told) =
+        (Claims::new(Duration::from_secs(3), Duration::from_secs(1)), None);
+    claims.observe(&survey("leader voter voter", 1, 3));
+    for second in 0..100 {
+        for (process, line) in (1..).zip(processes) {
+            let numbers =
+                Vec::from_iter(line.split([' ', '-']).filter_map(|it| it.parse::<u8>().ok()));
+            let [from, until, address, member] = numbers[..] else {
+                panic!("four numbers: {line}")
+            };
+            let stage = match line.rsplit(' ').next() {
+                Some("runs") => ClaimStage::Running,
+                Some("starts") => ClaimStage::Starting,
+                _ => ClaimStage::Withdrawn,
+            };
+            if (from..=until).contains(&second) {
+                let (address, member) =
+                    (Some(IpAddr::from([10, 0, 0, address])), NodeId(member.into()));
+                let claim = Claim { url: url(3), address, process: Some(process), member, stage };
+                told = claims.hear(Instant(0).after(Duration::from_secs(second.into())), claim);
+            }
+        }
+    }
+    told.map_or("holds", |it| if it.is_proven { "has lost" } else { "waits" })
+}
+
+#[test]
+fn two_machines_with_one_url_do_not_take_turns() {
+    for (what, processes, expected) in [
+        ("a restart", &["0-9 1 3 runs", "10-10 1 3 starts"][..], "holds"),
+        ("a new address", &["0-9 1 3 runs", "10-11 2 3 starts"], "waits"),
+        ("the same, later", &["0-9 1 3 runs", "10-12 2 3 starts"], "holds"),
+        ("one late call", &["20-20 1 3 runs", "10-20 2 3 starts"], "waits"),
+        ("a copy", &["0-20 1 3 runs", "10-20 2 3 starts"], "has lost"),
+        ("a copy behind one proxy", &["0-20 1 3 runs", "10-20 1 3 runs"], "has lost"),
+        ("the original restarts", &["10-30 2 3 withdrew", "30-30 1 3 starts"], "holds"),
+        ("the listed member", &["0-20 2 9 runs", "20-20 1 3 starts"], "holds"),
+        ("a new host, while the old restarts", &["0-20 1 3 runs", "10-79 2 9 starts"], "has lost"),
+        ("a new host, when the old is dead", &["0-20 1 3 runs", "10-80 2 9 starts"], "holds"),
+    ] {
+        assert_eq!(verdict(processes), expected, "{what}");
+    }
+}

@@ -1,0 +1,95 @@
+//! The decisions of a member that [replaces its id](crate::startup::rejoin) by itself.
+
+use super::{INSTALLATION, StartMachine};
+use crate::autopilot::Survey;
+use crate::startup::StartAction::{Ask, Fetch, Propose, Quarantine, Record};
+use crate::startup::StartPhase::Repairing;
+use crate::startup::rejoin::PeerList;
+use crate::startup::{
+    AskedPeer, Rejoin, StartRefusal, StartStage, StateSource, has_served, same_urls,
+};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+const NO_QUORUM: &str =
+    "waiting for a quorum without this member, which needs a new id: start the other members";
+const UNCOMMITTED: &str = "waiting for the cluster to replace this member's id: check that it has a leader, and \
+                           that no other machine runs as this member";
+const OCCUPIED: &str = "another member has answered at this one's peer URL: stop the unwanted machine, and \
+                        restart this member if it is to stay";
+
+impl StartMachine {
+    pub(super) fn repair_from(&mut self, peers: &[AskedPeer]) {
+        let lists = || peers.iter().filter_map(|(_, report)| report.as_ref()?.list.as_ref());
+        let running = Vec::from_iter(peers.iter().filter_map(|(peer, report)| {
+            let list = report.as_ref()?.list.as_ref()?;
+            let is_peer = |urls: &[String]| urls.iter().any(|url| peer.peer_urls.contains(url));
+            Some((*list.members.iter().find(|(_, it)| is_peer(&it.peer_urls))?.0, list))
+        }));
+        let is_in_place = |(peer, report): &AskedPeer| {
+            self.flags.initial.is_me(peer) && report.as_ref().is_some_and(|it| it.list.is_some())
+        };
+        if peers.iter().any(is_in_place) {
+            self.withdrawal = Some(OCCUPIED.into());
+        }
+        if let Some(reason) = self.withdrawal.clone() {
+            self.wait(reason);
+        } else if let StartStage::Rejoining(rejoin) = self.stage
+            && lists().any(|it| it.id == rejoin.cluster)
+        {
+            self.rejoin(rejoin, &running);
+        } else if let Some((old, cluster)) = self.flags.initial.find_me(lists()) {
+            // A list may lag behind its promotion.
+            let is_learner = lists().filter_map(|it| it.members.get(&old)).all(|it| it.learner);
+            let is_advertised =
+                same_urls(&cluster.members[&old].peer_urls, &self.flags.initial.advertised);
+            let rejoin =
+                Rejoin { cluster: cluster.id, id: self.draw_id(), is_learner, is_advertised };
+            self.rejoin(rejoin, &running);
+        } else if lists().all(|list| list.members.is_empty()) {
+            self.wait("no other initial member with data answers");
+        } else if peers.iter().all(|(_, report)| report.is_some()) {
+            self.refuse(StartRefusal::NotListed);
+        } else {
+            self.wait("those that answer list no member with this one's peer URLs");
+        }
+    }
+
+    fn rejoin(&mut self, mut rejoin: Rejoin, lists: &[PeerList<'_>]) {
+        // A copy of this directory has got further.
+        if lists.iter().any(|(_, it)| it.members.get(&rejoin.id).is_some_and(has_served)) {
+            rejoin.id = self.draw_id();
+        }
+        let Some(list) = rejoin.find(lists) else {
+            let urls = self.flags.initial.urls(rejoin.is_advertised).to_vec();
+            return self.propose(rejoin, &urls, lists);
+        };
+        let source = StateSource::Repair { id: rejoin.id, cluster: list.clone() };
+        self.plan.extend([Fetch(source), Quarantine(None)].into_iter().chain(INSTALLATION));
+    }
+
+    /// Takes a voter's place under a leader without the autopilot.
+    pub(super) fn replace_self(&mut self, survey: &Survey, cluster: u64, urls: &[String]) {
+        let rejoin =
+            Rejoin { cluster, id: self.vacancy().id, is_learner: false, is_advertised: true };
+        let lists = Vec::from_iter(survey.running().map(|(_, it)| (it.id, &it.cluster)));
+        match rejoin.find(&lists) {
+            Some(list) => self.fill(StateSource::Repair { id: rejoin.id, cluster: list.clone() }),
+            None => self.propose(rejoin, urls, &lists),
+        }
+    }
+
+    fn propose(&mut self, rejoin: Rejoin, urls: &[String], lists: &[PeerList<'_>]) {
+        self.turns += 1;
+        let Some(proposal) = rejoin.propose(urls, lists, self.turns) else {
+            return self.wait(NO_QUORUM);
+        };
+        if self.phase == Repairing && self.stage != StartStage::Rejoining(rejoin) {
+            self.plan.push_back(Record(StartStage::Rejoining(rejoin)));
+        }
+        let is_repeated =
+            self.proposed.replace(proposal.clone()).is_some_and(|it| it.step == proposal.step);
+        self.plan.push_back(Propose(proposal));
+        if is_repeated { self.wait(UNCOMMITTED) } else { self.plan.push_back(Ask) }
+    }
+}

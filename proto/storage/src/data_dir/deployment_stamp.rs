@@ -1,0 +1,21 @@
+//! The file by which the autopilot knows a member's files when they are copied into another deployment.
+
+use super::change::{DirChange, make_all};
+use super::{DataDir, MEMBER_DIR};
+use keel_host::disk::DiskFailure;
+use std::fs;
+use std::path::PathBuf;
+
+impl DataDir {
+    pub(crate) fn deployment_stamp(&self) -> Option<u64> {
+        u64::from_str_radix(fs::read_to_string(self.deployment_stamp_path()).ok()?.trim(), 16).ok()
+    }
+
+    pub(crate) fn set_deployment_stamp(&self, stamp: u64) -> Result<(), DiskFailure> {
+        make_all(&DirChange::replace(self.deployment_stamp_path(), format!("{stamp:x}\n")))
+    }
+
+    fn deployment_stamp_path(&self) -> PathBuf {
+        self.path.join(MEMBER_DIR).join("keel.deployment")
+    }
+}
