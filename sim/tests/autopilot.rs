@@ -33,6 +33,29 @@ fn a_leader_reports_a_lost_quorum_before_its_step_times_out() {
 }
 
 #[test]
+fn two_machines_with_one_name_do_not_take_turns() {
+    for (text, holder) in [
+        (
+            include_str!(
+                "../scenarios/autopilot/a_replaced_host_boots_while_its_successor_restarts.txt"
+            ),
+            "n4",
+        ),
+        (
+            include_str!("../scenarios/autopilot/an_empty_twin_waits_through_a_restart_of_all.txt"),
+            "n3",
+        ),
+    ] {
+        let events = Scenario::parse(text).expect("it is valid").run().event_log;
+        let says = |what: &str| events.iter().any(|it| it.contains(what));
+        assert!(
+            says("two machines claim") && !says(&format!("{holder}: quarantined")),
+            "{events:#?}"
+        );
+    }
+}
+
+#[test]
 fn equal_plans_give_equal_runs() {
     let text = "level autopilot\ntick 50ms\nthink 500ms\nrun 6s\nat 0s trip n1 5\nat 0s start all\n\
                 at 1s start all\nat 5s move n2\nat 5s forget n3\nat 5s start all\n";

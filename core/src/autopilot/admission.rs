@@ -83,7 +83,7 @@ pub fn admission(id: NodeId, survey: &Survey, may_found_alone: bool) -> Admissio
     // Its directory may be a copy of one that has joined under this id.
     let mut entries = survey.running().filter_map(|(_, it)| it.cluster.members.get(&id));
     let is_taken = entries.any(|it| has_served(it) || !it.peer_urls.contains(&survey.me));
-    if is_taken || survey.knows_removed(id).is_some() {
+    if is_taken || clashes_unlisted(id, survey) || survey.knows_removed(id).is_some() {
         return Admission::DrawId;
     }
     let join = joins(id, survey).into_iter().next();
@@ -95,6 +95,22 @@ pub fn admission(id: NodeId, survey: &Survey, may_found_alone: bool) -> Admissio
         (Past::New, None) => bootstrap(survey, may_found_alone).map(Admission::Found),
     };
     decided.unwrap_or_else(Admission::Wait)
+}
+
+/// Whether two members would number their requests alike. As in etcd, those numbers have only the last 16 bits of the
+/// id and the time of the start, so one member could take the result of the other's write for its own.
+pub(crate) fn share_request_ids(one: NodeId, other: NodeId) -> bool {
+    one != other && one.0 << 48 == other.0 << 48
+}
+
+/// Whether no cluster lists an id yet, and a peer's would share its request ids.
+fn clashes_unlisted(id: NodeId, survey: &Survey) -> bool {
+    let listed = || survey.running().flat_map(|(_, it)| it.cluster.members.keys().copied());
+    let drawn = survey.reports.values().filter_map(|report| match report.stage {
+        MemberStage::Empty { id, is_fetching: false, .. } => Some(id),
+        _ => None,
+    });
+    listed().all(|it| it != id) && listed().chain(drawn).any(|it| share_request_ids(id, it))
 }
 
 /// A join from each member that lists this id, the best source first.

@@ -94,7 +94,9 @@ impl Claims {
 
     /// Notes a claim. Returns the contest that it loses, if any.
     pub fn hear(&mut self, now: Instant, claim: Claim) -> Option<Contest> {
-        let mut heard = HeardClaim { claim, first: now, times: [now; 3] };
+        // Of two that come at the same instant, the first has already been told that it holds the URL.
+        let first = self.heard.iter().map(|it| Instant(it.first.0 + 1)).fold(now, Instant::max);
+        let mut heard = HeardClaim { claim, first, times: [now; 3] };
         if let Some(at) = self.heard.iter().position(|it| it.claim.is_of_same_process(&heard.claim))
         {
             let HeardClaim { claim, first, times } = self.heard.remove(at);
@@ -105,7 +107,7 @@ impl Claims {
         if self.heard.len() == CLAIMS_MAX {
             self.heard.remove(0);
         }
-        let contest = self.lost_by(now, &heard, &self.heard);
+        let contest = self.lost_by(now, &heard);
         self.heard.push(heard);
         contest
     }
@@ -113,35 +115,28 @@ impl Claims {
     /// A contest of two machines that both still run, for the status.
     #[must_use]
     pub fn open_contest(&self, now: Instant) -> Option<Contest> {
-        let live = || self.heard.iter().filter(|it| now.since(it.times[0]) < self.round);
-        live().find_map(|it| self.lost_by(now, it, live()).filter(|it| it.is_proven))
+        let mut live = self.heard.iter().filter(|it| now.since(it.times[0]) < self.round);
+        live.find_map(|it| self.lost_by(now, it).filter(|it| it.is_proven))
     }
 
-    fn lost_by<'a>(
-        &self,
-        now: Instant,
-        one: &HeardClaim,
-        others: impl IntoIterator<Item = &'a HeardClaim>,
-    ) -> Option<Contest> {
+    fn lost_by(&self, now: Instant, one: &HeardClaim) -> Option<Contest> {
         let rank = |it: &HeardClaim| {
-            let Claim { stage, process, .. } = it.claim;
+            let stage = it.claim.stage;
             (
                 stage != ClaimStage::Withdrawn,
                 self.is_listed(&it.claim),
                 stage,
                 Reverse(it.first),
-                process,
             )
         };
         // One message proves nothing: it may have been under way when its sender stopped.
         let is_proven = |it: &HeardClaim| it.times[2] > one.first.max(it.first).after(self.round);
-        // A machine that has lost does not get its turn when the holder restarts.
         let holds = |it: &&HeardClaim| {
-            is_proven(it)
-                || now.since(it.times[0]) < self.round && !one.claim.may_be_restart_of(&it.claim)
+            now.since(it.times[0]) < self.round
+                && (is_proven(it) || !one.claim.may_be_restart_of(&it.claim))
         };
         let better =
-            others.into_iter().filter(|it| it.claim.url == one.claim.url && rank(it) > rank(one));
+            self.heard.iter().filter(|it| it.claim.url == one.claim.url && rank(it) > rank(one));
         let holder = better
             .filter(holds)
             .max_by_key(|it| (is_proven(it), rank(it)))

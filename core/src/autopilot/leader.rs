@@ -14,7 +14,7 @@ use core::time::Duration;
 
 /// For how many election timeouts a silent member holds up a change: a scale-down that drops it, its replacement,
 /// or as a learner the next member's join.
-pub(super) const SILENCE_PATIENCE: u32 = 60;
+pub(crate) const SILENCE_PATIENCE: u32 = 60;
 
 /// For how many election timeouts a drained member waits for its removal.
 const REMOVAL_PATIENCE: u32 = 10;

@@ -38,7 +38,7 @@ mod tests;
 mod wait;
 
 pub use admission::{Admission, Bootstrap, Origin, admission};
-pub(crate) use admission::{joins, leader_lacks_autopilot};
+pub(crate) use admission::{joins, leader_lacks_autopilot, share_request_ids};
 #[doc(hidden)]
 pub use bootstrap::Descent;
 pub use bootstrap::{REVISION_BUMP, empty_state, first_state, revision_bump, successor};
@@ -49,6 +49,7 @@ pub use compat::{Declaration, Founding, founded};
 pub use deployment::Deployment;
 pub use desired_membership::{DesiredMembership, Peers};
 pub use health::{Health, best_survivor, wait_for_leader};
+pub(crate) use leader::SILENCE_PATIENCE;
 pub use leader::{Autopilot, Removal, Step};
 #[doc(hidden)]
 pub use location::{Relocation, Routes, wait_for_place};

@@ -203,8 +203,8 @@ impl fmt::Display for Wait {
             ),
             Wait::Update(id, url) => write!(
                 f,
-                "its cluster to list this member at its new peer URL: if it has moved, run `etcdctl member \
-                 update {id} --peer-urls={url}`; if it is a copy, empty its data directory"
+                "the cluster to list the member at {url} under that URL: if it has moved, run `etcdctl member \
+                 update {id} --peer-urls={url}`; if it is a copy, empty the data directory there"
             ),
             Wait::Confirmation(urls) => write!(
                 f,

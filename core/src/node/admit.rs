@@ -123,18 +123,20 @@ impl Node {
         proposal.bytes.len() > ENTRY_BYTES_MAX || copied > self.raft.budget().copies()
     }
 
-    /// A member that has lost its files asks for the removal of its old id. It must not take the place of a machine
-    /// that still runs under that id.
+    /// A member that has lost its files asks for the removal of its old id, and only such a removal has no ticket. It
+    /// must not take the place of a machine that still runs under that id.
     fn removes_connected_member(&self, payload: &Payload) -> bool {
         let Payload::Change { change, .. } = payload else { return false };
         let is_connected = |id| id == self.config.id || self.links.is_up(id);
-        change.steps.iter().any(|step| matches!(step, ChangeStep::Remove(id) if is_connected(*id)))
+        change.ticket == Ticket::default()
+            && change
+                .steps
+                .iter()
+                .any(|step| matches!(step, ChangeStep::Remove(id) if is_connected(*id)))
     }
 
     fn admit_forwarded(&mut self, from: NodeId, term: Term, mut payloads: Vec<Payload>) {
-        if !self.state.cluster().members.contains_key(&from) {
-            payloads.retain(|payload| !self.removes_connected_member(payload));
-        }
+        payloads.retain(|payload| !self.removes_connected_member(payload));
         self.held.hold_back(from, term, &mut payloads, &self.raft);
         if payloads.is_empty() {
             return;

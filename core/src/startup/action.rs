@@ -122,6 +122,8 @@ pub enum StartEvent {
         survey: Survey,
         /// Whether every peer that knows this member has had time to call it.
         has_listened: bool,
+        /// The time of the process, in election timeouts.
+        elections: u64,
         signs: Signs,
     },
     /// The member's id, and its entry in a peer's list.

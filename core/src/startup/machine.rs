@@ -10,6 +10,7 @@ use super::StartPhase::{
     self, Ending, Opening, Probing, Recovering, Repairing, Resuming, Vacant, Vetting,
 };
 use super::backoff::Backoff;
+use super::deference::Deference;
 use super::restore::manual_restore_wait;
 use super::{
     AskedPeer, BackupListing, DirContents, Evidence, FileDamage, FoundMember, InitialFlags,
@@ -17,9 +18,9 @@ use super::{
     StateSource, TRANSITIONS, Vacancy,
 };
 use crate::autopilot::{
-    self, Admission, Bootstrap, Contest, MemberStage, Peers, QuarantineReason, Signs, Standing,
-    Survey, admission, ahead_of_own_log, has_replacement, joins, leader_lacks_autopilot,
-    may_restore_copy, rival_at_start, upholds_contradiction, wait_for_place,
+    self, Admission, Bootstrap, MemberStage, Peers, QuarantineReason, Signs, Standing, Survey,
+    admission, ahead_of_own_log, has_replacement, joins, leader_lacks_autopilot, may_restore_copy,
+    rival_at_start, upholds_contradiction, wait_for_place,
 };
 use crate::rng::Rng;
 use crate::types::{NodeId, Term};
@@ -42,6 +43,8 @@ const REPLACED: &str = "this member's cluster was replaced by a recovery: it qua
 const CONTRADICTED: &str = "waiting for a leader, since a message has shown this member's log to be an old \
                             copy: start the other members; only if their data is lost, run `etcdctl autopilot \
                             recover`, at another survivor if there is one";
+const SUCCEEDED: &str = "waiting for the member that has replaced this one at its peer URL: stop the unwanted \
+                         machine; if the other is gone, restart this one, or wait 60 election timeouts";
 const INTERRUPTED: &str = "a recovery was interrupted; ask for it again if it is needed";
 
 /// What the operator has told a member.
@@ -84,9 +87,7 @@ pub struct StartMachine {
     unreached: Peers,
     /// Those of the last survey.
     signs: Signs,
-    /// What it waits for since it has met another machine in its place. That one may have voted since, so its
-    /// silence takes nothing back.
-    withdrawal: Option<String>,
+    deference: Deference,
     /// The last membership change that it has proposed.
     proposed: Option<RejoinProposal>,
     /// Why the files wait for a replacement.
@@ -121,7 +122,7 @@ impl StartMachine {
             holders: Peers::new(),
             unreached: Peers::new(),
             signs: Signs::default(),
-            withdrawal: None,
+            deference: Deference::default(),
             proposed: None,
             defect: None,
             member: FoundMember::default(),
@@ -162,7 +163,8 @@ impl StartMachine {
             StartEvent::Damaged(damage) => self.on_damage(damage),
             StartEvent::Reports(peers) if self.phase == Probing => self.probe(&peers),
             StartEvent::Reports(peers) => self.repair_from(&peers),
-            StartEvent::Surveyed { survey, has_listened, signs } => {
+            StartEvent::Surveyed { survey, has_listened, elections, signs } => {
+                self.deference.set_time(elections);
                 self.unreached
                     .extend(signs.callers.iter().filter(|_| !mutant!(IgnoresCallers)).cloned());
                 self.unreached.retain(|url| {
@@ -392,6 +394,11 @@ impl StartMachine {
             }
         };
         self.warn(warning, "reported-by", leader);
+        let mut listed =
+            survey.reports[leader].running().into_iter().flat_map(|it| it.cluster.members.values());
+        if listed.any(|it| it.peer_urls.contains(&survey.me)) {
+            self.deference.until_silence(SUCCEEDED);
+        }
         self.retire(Some(reason));
     }
 
@@ -409,7 +416,8 @@ impl StartMachine {
     fn use_files(&mut self, survey: &Survey, has_listened: bool) {
         self.rival = rival_at_start(survey, self.member.is_sole_voter, self.rival.take());
         let recovers = self.has_consent && self.signs.best_survivor(survey) == Some(&survey.me);
-        if let Some(wait) = self.wait_for_holder(self.signs.twin(self.member.id).cloned()) {
+        if let Some(wait) = self.deference.judge(self.signs.twin(self.member.id), true) {
+            self.plan.push_back(self.claim());
             self.wait_with_files(survey, wait);
         } else if let StartStage::Contradicted { by, .. } = self.stage
             && upholds_contradiction(survey, by).is_none()
@@ -436,14 +444,8 @@ impl StartMachine {
         }
     }
 
-    /// What it waits for if it loses a contest for its place, or has ever lost a proven one.
-    fn wait_for_holder(&mut self, contest: Option<Contest>) -> Option<String> {
-        let reason = contest.as_ref().map(|it| it.wait().to_string());
-        if self.withdrawal.is_none() && contest.is_some_and(|it| it.is_proven) {
-            self.withdrawal.clone_from(&reason);
-            self.plan.push_back(Withdraw(true));
-        }
-        self.withdrawal.clone().or(reason)
+    fn claim(&self) -> StartAction {
+        Withdraw(self.deference.reason().is_some())
     }
 
     /// Makes a new cluster of the files that were read, which `clearing` takes out of its way.
@@ -505,7 +507,7 @@ impl StartMachine {
             assert!(vacancy.has_void_files, "files that count stay in their place");
             self.plan.extend([record_vacancy(vacancy, true), Quarantine(reason)]);
         }
-        let claim = Withdraw(self.withdrawal.is_some());
+        let claim = self.claim();
         self.enter(Vacant, [record_vacancy(vacancy, false), claim, announce(vacancy, false), Ask]);
     }
 
@@ -528,11 +530,8 @@ impl StartMachine {
         let is_listed = matches!(admission, Admission::Join { .. });
         let contest =
             self.signs.twin(vacancy.id).or(self.signs.contests.first().filter(|_| !is_listed));
-        let reason = match contest.cloned() {
-            // A new host succeeds the holder once that is dead. A replaced one must not take its place back.
-            Some(it) if !vacancy.has_served => Some(it.wait().to_string()),
-            contest => self.wait_for_holder(contest),
-        };
+        let reason = self.deference.judge(contest, vacancy.has_served);
+        self.plan.push_back(self.claim());
         if let Some(reason) = reason.filter(|_| admission != Admission::DrawId) {
             return self.wait(reason);
         }

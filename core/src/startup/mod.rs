@@ -14,6 +14,7 @@
 
 mod action;
 mod backoff;
+mod deference;
 mod evidence;
 mod machine;
 mod rejoin;

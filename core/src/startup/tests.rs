@@ -133,6 +133,7 @@ fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent 
         (StartAction::Ask, _) if has_autopilot => StartEvent::Surveyed {
             survey: survey(words),
             has_listened: true,
+            elections: 0,
             signs: Signs::default(),
         },
         (StartAction::Ask, _) => StartEvent::Reports(reports(words)),

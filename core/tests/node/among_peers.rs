@@ -196,7 +196,7 @@ fn a_voter_that_is_reached_goes_only_where_enough_others_are() {
     );
 }
 
-/// A member that has lost its files proposes that under its new id.
+/// A member that has lost its files proposes that, and any peer may forward it.
 #[test]
 fn a_repair_does_not_remove_a_member_that_is_connected() {
     let mut world = World::new(3, true);
@@ -207,7 +207,7 @@ fn a_repair_does_not_remove_a_member_that_is_connected() {
         let body =
             Body::Propose { payloads: vec![Payload::Change { bytes: Default::default(), change }] };
         world.step(Input::Peer {
-            from: NodeId(9),
+            from: NodeId(3),
             message: Message { term: Term::default(), body },
         });
         assert_eq!(world.node.view().cluster.members.contains_key(&old), stays, "{old}");

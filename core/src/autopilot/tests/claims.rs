@@ -38,12 +38,12 @@ fn two_machines_with_one_url_do_not_take_turns() {
         ("a new address", &["0-9 1 3 runs", "10-11 2 3 starts"], "waits"),
         ("the same, later", &["0-9 1 3 runs", "10-12 2 3 starts"], "holds"),
         ("one late call", &["20-20 1 3 runs", "10-20 2 3 starts"], "waits"),
+        ("one instant", &["0-0 1 3 starts", "0-0 2 3 starts"], "waits"),
         ("a copy", &["0-20 1 3 runs", "10-20 2 3 starts"], "has lost"),
         ("a copy behind one proxy", &["0-20 1 3 runs", "10-20 1 3 runs"], "has lost"),
         ("the original restarts", &["10-30 2 3 withdrew", "30-30 1 3 starts"], "holds"),
         ("the listed member", &["0-20 2 9 runs", "20-20 1 3 starts"], "holds"),
-        ("a new host, while the old restarts", &["0-20 1 3 runs", "10-79 2 9 starts"], "has lost"),
-        ("a new host, when the old is dead", &["0-20 1 3 runs", "10-80 2 9 starts"], "holds"),
+        ("a new host", &["0-20 1 3 runs", "10-20 2 9 starts"], "has lost"),
     ] {
         assert_eq!(verdict(processes), expected, "{what}");
     }

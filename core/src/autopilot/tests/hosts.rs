@@ -260,6 +260,7 @@ impl ModelHosts {
                     event = StartEvent::Surveyed {
                         survey: self.survey(at),
                         has_listened,
+                        elections: 0,
                         signs: self.signs(at),
                     };
                 }

@@ -1,13 +1,14 @@
 //! The decisions of a member that [replaces its id](crate::startup::rejoin) by itself.
 
 use super::{INSTALLATION, StartMachine};
-use crate::autopilot::Survey;
+use crate::autopilot::{Survey, share_request_ids};
 use crate::startup::StartAction::{Ask, Fetch, Propose, Quarantine, Record};
 use crate::startup::StartPhase::Repairing;
 use crate::startup::rejoin::PeerList;
 use crate::startup::{
     AskedPeer, Rejoin, StartRefusal, StartStage, StateSource, has_served, same_urls,
 };
+use crate::types::NodeId;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -30,9 +31,9 @@ impl StartMachine {
             self.flags.initial.is_me(peer) && report.as_ref().is_some_and(|it| it.list.is_some())
         };
         if peers.iter().any(is_in_place) {
-            self.withdrawal = Some(OCCUPIED.into());
+            self.deference.until_restart(OCCUPIED);
         }
-        if let Some(reason) = self.withdrawal.clone() {
+        if let Some(reason) = self.deference.reason() {
             self.wait(reason);
         } else if let StartStage::Rejoining(rejoin) = self.stage
             && lists().any(|it| it.id == rejoin.cluster)
@@ -44,7 +45,7 @@ impl StartMachine {
             let is_advertised =
                 same_urls(&cluster.members[&old].peer_urls, &self.flags.initial.advertised);
             let rejoin =
-                Rejoin { cluster: cluster.id, id: self.draw_id(), is_learner, is_advertised };
+                Rejoin { cluster: cluster.id, id: self.draw_id_for(&running), is_learner, is_advertised };
             self.rejoin(rejoin, &running);
         } else if lists().all(|list| list.members.is_empty()) {
             self.wait("no other initial member with data answers");
@@ -58,7 +59,7 @@ impl StartMachine {
     fn rejoin(&mut self, mut rejoin: Rejoin, lists: &[PeerList<'_>]) {
         // A copy of this directory has got further.
         if lists.iter().any(|(_, it)| it.members.get(&rejoin.id).is_some_and(has_served)) {
-            rejoin.id = self.draw_id();
+            rejoin.id = self.draw_id_for(lists);
         }
         let Some(list) = rejoin.find(lists) else {
             let urls = self.flags.initial.urls(rejoin.is_advertised).to_vec();
@@ -77,6 +78,12 @@ impl StartMachine {
             Some(list) => self.fill(StateSource::Repair { id: rejoin.id, cluster: list.clone() }),
             None => self.propose(rejoin, urls, &lists),
         }
+    }
+
+    fn draw_id_for(&mut self, lists: &[PeerList<'_>]) -> NodeId {
+        let listed = || lists.iter().flat_map(|(_, it)| it.members.keys());
+        let mut ids = core::iter::repeat_with(|| self.draw_id());
+        ids.find(|id| !listed().any(|it| share_request_ids(*id, *it))).expect("the draws do not end")
     }
 
     fn propose(&mut self, rejoin: Rejoin, urls: &[String], lists: &[PeerList<'_>]) {

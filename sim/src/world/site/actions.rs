@@ -51,7 +51,12 @@ impl Site<'_> {
             Action::RedirectDns(..) => self.point_name(this, that),
             Action::SwapAddresses(..) => {
                 context.addresses.borrow_mut().swap(this, that);
-                [this, that].into_iter().for_each(|at| context.network.borrow_mut().relocate(at));
+                // Their connections fall silent, which they notice only by a timeout.
+                let noticed = self.now().after(self.election() * 3);
+                for at in [this, that] {
+                    context.network.borrow_mut().relocate(at);
+                    self.records.unreachable.extend((0..self.layout.machines.len()).map(|to| ((at, to), noticed)));
+                }
             }
             Action::Firewall(..) => {
                 let mut network = context.network.borrow_mut();

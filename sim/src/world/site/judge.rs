@@ -145,7 +145,7 @@ impl Site<'_> {
         caller.has_autopilot
             && caller.peers.contains(self.layout.machines[to].host)
             && self.can_reach(from, to)
-            && failed.is_none_or(|at| self.now().since(*at) > self.election() * HEARING)
+            && failed.is_none_or(|at| self.now() > at.after(self.election() * HEARING))
     }
 
     /// Whether a machine has run as a member with the autopilot for a while.

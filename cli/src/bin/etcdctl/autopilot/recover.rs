@@ -87,7 +87,7 @@ impl RecoverArgs {
         if !self.lost && urls_of("misplaced").any(|url| page.best_survivor.as_ref() == Some(url)) {
             return Err(
                 "the best survivor is at a new peer URL: start the other members and run this with \
-                 --moved, or with --lost if their data is lost",
+                 --moved, or with --lost if their data is lost or these are clones",
             );
         }
         Ok(QuorumRemedy::Rebuild)

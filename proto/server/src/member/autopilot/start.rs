@@ -90,7 +90,8 @@ impl Pilot {
             .filter(|_| is_withdrawn || wait_for_place(&survey, &signs, false).is_some());
         self.exchange.best_survivor.replace(survivor.cloned());
         self.last_survey = Some(survey.clone());
-        StartEvent::Surveyed { survey, has_listened, signs }
+        let elections = self.host.time().now().0 / Instant(0).after(self.interval * 2).0.max(1);
+        StartEvent::Surveyed { survey, has_listened, elections, signs }
     }
 
     /// Hands on what an operator has asked for since the last survey.
@@ -115,6 +116,9 @@ impl Pilot {
     }
 
     pub(in crate::member) fn show_starting(&self, activity: String) {
+        // Any other advice could reach the wrong one of two machines.
+        let contest = self.surveyor.signs.contests.iter().find(|it| it.is_proven);
+        let activity = contest.map_or(activity, |it| it.wait().to_string());
         self.show(self.last_survey.as_ref().expect("the peers are asked first"), None, activity);
     }
 }
