@@ -21,11 +21,11 @@ type SeedCheck = fn(u64) -> Verdict;
 /// The name of a group, its folder, of how many of its scenarios one is in the sample, and what each must pass.
 const SCENARIOS: [(&str, &str, u64, ScenarioCheck); 6] = [
     ("core", "", 6, ends_as_expected),
-    ("world", "world", 12, ends_as_expected),
+    ("world", "world", 24, ends_as_expected),
     ("autopilot", "autopilot", 12, ends_as_expected),
-    ("outages", "outages", 8, outage_is_as_in_the_manual),
+    ("outages", "outages", 16, outage_is_as_in_the_manual),
     ("sick_of_3", "sick", 8, |path| sick_member_is_as_in_the_manual(path, 3)),
-    ("sick_of_5", "sick", 16, |path| sick_member_is_as_in_the_manual(path, 5)),
+    ("sick_of_5", "sick", 24, |path| sick_member_is_as_in_the_manual(path, 5)),
 ];
 
 /// The name of a group, its number of seeds, how many of them are in the sample, and what each must pass.

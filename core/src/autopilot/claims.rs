@@ -122,12 +122,7 @@ impl Claims {
     fn lost_by(&self, now: Instant, one: &HeardClaim) -> Option<Contest> {
         let rank = |it: &HeardClaim| {
             let stage = it.claim.stage;
-            (
-                stage != ClaimStage::Withdrawn,
-                self.is_listed(&it.claim),
-                stage,
-                Reverse(it.first),
-            )
+            (stage != ClaimStage::Withdrawn, self.is_listed(&it.claim), stage, Reverse(it.first))
         };
         // One message proves nothing: it may have been under way when its sender stopped.
         let is_proven = |it: &HeardClaim| it.times[2] > one.first.max(it.first).after(self.round);

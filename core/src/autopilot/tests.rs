@@ -345,6 +345,10 @@ fn a_copy_of_an_empty_directory_does_not_join_under_its_originals_id() {
 #[test]
 fn no_id_is_used_whose_requests_would_be_numbered_like_a_peers() {
     for (places, peer) in [("empty empty empty", DRAWN + 2), ("leader voter empty", 2)] {
-        assert_eq!(admission(NodeId(1 << 16 | peer), &survey(places, 3, 3), false), Admission::DrawId, "{places}");
+        assert_eq!(
+            admission(NodeId(1 << 16 | peer), &survey(places, 3, 3), false),
+            Admission::DrawId,
+            "{places}"
+        );
     }
 }

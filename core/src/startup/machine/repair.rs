@@ -44,8 +44,12 @@ impl StartMachine {
             let is_learner = lists().filter_map(|it| it.members.get(&old)).all(|it| it.learner);
             let is_advertised =
                 same_urls(&cluster.members[&old].peer_urls, &self.flags.initial.advertised);
-            let rejoin =
-                Rejoin { cluster: cluster.id, id: self.draw_id_for(&running), is_learner, is_advertised };
+            let rejoin = Rejoin {
+                cluster: cluster.id,
+                id: self.draw_id_for(&running),
+                is_learner,
+                is_advertised,
+            };
             self.rejoin(rejoin, &running);
         } else if lists().all(|list| list.members.is_empty()) {
             self.wait("no other initial member with data answers");
@@ -83,7 +87,8 @@ impl StartMachine {
     fn draw_id_for(&mut self, lists: &[PeerList<'_>]) -> NodeId {
         let listed = || lists.iter().flat_map(|(_, it)| it.members.keys());
         let mut ids = core::iter::repeat_with(|| self.draw_id());
-        ids.find(|id| !listed().any(|it| share_request_ids(*id, *it))).expect("the draws do not end")
+        ids.find(|id| !listed().any(|it| share_request_ids(*id, *it)))
+            .expect("the draws do not end")
     }
 
     fn propose(&mut self, rejoin: Rejoin, urls: &[String], lists: &[PeerList<'_>]) {

@@ -55,7 +55,9 @@ impl Site<'_> {
                 let noticed = self.now().after(self.election() * 3);
                 for at in [this, that] {
                     context.network.borrow_mut().relocate(at);
-                    self.records.unreachable.extend((0..self.layout.machines.len()).map(|to| ((at, to), noticed)));
+                    self.records
+                        .unreachable
+                        .extend((0..self.layout.machines.len()).map(|to| ((at, to), noticed)));
                 }
             }
             Action::Firewall(..) => {
