@@ -1,10 +1,10 @@
-//! The server's command line. The other programs are in `bin`, and share [`keel_tools`].
+//! The command lines of the server and of etcdutl. The other programs are in `bin`, and share [`keel_tools`].
 //!
 //! ```text
 //!   bin/etcd        server      flags and environment ─► the runtime
 //!                   keel-proxy  `etcd gateway`, `etcd grpc-proxy`
 //!   bin/etcdctl     commands ─► gRPC ─► etcd's output formats
-//!   bin/etcdutl     files of stopped members ─► reports, copies, data directories
+//!   bin/etcdutl     utl         files of stopped members ─► reports, copies, data directories
 //!   bin/keel-bench  the same load for several servers, compared
 //! ```
 //!
@@ -12,6 +12,8 @@
 
 #[cfg(unix)]
 pub mod server;
+#[doc(hidden)]
+pub mod utl;
 
 // The paths that these had in released versions.
 #[cfg(unix)]

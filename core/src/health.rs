@@ -10,9 +10,39 @@ pub struct MemberHealth {
     pub cause: Option<HealthCause>,
     /// Whether its clients are better off at another member, as far as it can tell.
     pub redirects: bool,
+    pub(crate) grounds: RedirectGrounds,
 }
 
-crate::code::code!(struct MemberHealth { cause, redirects });
+crate::code::code!(struct MemberHealth { cause, redirects, grounds });
+
+/// What a redirection rests on. A member that hears nobody may be the only one, or all may be cut apart. On that
+/// silence alone, it may do only what is harmless in both cases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RedirectGrounds {
+    /// Whether a voter reports that it serves.
+    pub(crate) is_peer_serving: bool,
+    /// Whether the disk is full, and memory takes no more entries in its place.
+    pub(crate) is_out_of_room: bool,
+    pub(crate) outage: OutageAge,
+}
+
+crate::code::code!(struct RedirectGrounds { is_peer_serving, is_out_of_room, outage });
+
+/// For how long a member has redirected because it cannot serve at all.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum OutageAge {
+    #[default]
+    None,
+    /// Up to one election timeout.
+    New,
+    /// Up to two.
+    Short,
+    Lasting,
+    /// So long that clients are better off with an error, even if no other member serves.
+    Long,
+}
+
+crate::code::code!(enum OutageAge { 0 None, 1 New, 2 Short, 3 Lasting, 4 Long });
 
 /// What is wrong with a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +105,40 @@ impl MemberHealth {
     #[must_use]
     pub fn ends_streams(self) -> bool {
         self.redirects && !self.is_serving() && self.cause != Some(HealthCause::DiskFull)
+    }
+
+    /// Whether it redirects, and has proof that another member serves.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_peer_serving(self) -> bool {
+        self.grounds.is_peer_serving
+    }
+
+    /// Whether its outage is too new for a balancer to have dropped all members.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_outage_new(self) -> bool {
+        self.grounds.outage == OutageAge::New
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_outage_long(self) -> bool {
+        self.grounds.outage == OutageAge::Long
+    }
+
+    /// Whether it also sends those clients away that may not survive that.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn redirects_all(self) -> bool {
+        self.is_outage_long() || self.is_peer_serving() && self.grounds.outage == OutageAge::Lasting
+    }
+
+    /// Whether it is of no more use than an etcd that has exited at its full disk, while a peer serves.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_out_of_room(self) -> bool {
+        self.is_peer_serving() && self.grounds.is_out_of_room
     }
 
     /// Whether the member refuses its data to every client, because some of it is damaged.

@@ -339,6 +339,7 @@ mutants! {
     RelayAnswersReads: "A relay answers reads from its own commit index.",
     NeverRedirects: "A member that is cut off keeps its clients.",
     RedirectsWithoutQuorum: "A member redirects its clients although no other can serve them.",
+    SilenceEndsStreams: "A member takes its peers' silence for proof that they serve.",
     PauseExpiresLeases: "The time for which the leader was suspended counts against leases.",
     HandoverEndsLeases: "A handover leaves leases no time.",
     HandoverRenewsLeases: "A handover gives each lease its whole time to live again.",

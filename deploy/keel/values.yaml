@@ -37,11 +37,11 @@ commonAnnotations: {}
 logLevel: info
 autoCompactionMode: ""
 autoCompactionRetention: ""
-# A member that cannot serve looks dead, so that every client library fails over (docs/reference/sick-members.md).
-# auto: on after `helm install`, and an existing cluster keeps what it has; off under `helm template`.
+# A member that cannot serve refuses the calls of all clients, also where they could have waited
+# (docs/reference/sick-members.md). auto: off, but an existing cluster keeps what it has.
 disconnectClients: auto
 # The oldest history is compacted before it fills the quota (docs/reference/compaction.md).
-# auto: as above, but off for an install on existing volumes.
+# auto: on after `helm install` on new volumes, and an existing cluster keeps what it has; off under `helm template`.
 compactAtQuota: auto
 # Any other flag of docs/reference/configuration.md, as a variable: [{name: ETCD_QUOTA_BACKEND_BYTES, value: "4294967296"}]
 extraEnvVars: []

@@ -233,6 +233,7 @@ impl Faults {
             // No member may suffer from these.
             Action::MoveLeader(_)
             | Action::Compact
+            | Action::Playbook
             | Action::Defragment(_)
             | Action::CopyDisk(_)
             | Action::SaveSnapshot

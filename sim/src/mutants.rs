@@ -63,6 +63,7 @@ pub fn detect(mutant: Mutation, seeds: impl IntoIterator<Item = u64>) -> Detecti
         | Mutation::AcksWhileResuming
         | Mutation::ResumesWithoutLog
         | Mutation::NoFinalDatabase
+        | Mutation::SilenceEndsStreams
         | Mutation::EtcdLogUnsynced => Level::World,
         Mutation::SilenceMeansNew
         | Mutation::OverruledSizeCounts

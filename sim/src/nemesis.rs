@@ -6,6 +6,7 @@ pub(crate) mod autopilot;
 mod distant;
 mod gray;
 mod servers;
+mod twins;
 
 pub use crate::compat::draw;
 
@@ -27,6 +28,7 @@ pub(crate) fn draw_scenario(level: Level, seed: u64) -> Scenario {
     let mut knobs = knobs(seed, &mut random);
     knobs = match level {
         Level::Core => with_features(knobs),
+        Level::World if seed % 8 == 7 => return twins::draw(seed),
         Level::World => adapt_to_world(knobs),
         Level::Autopilot if seed % 2 == 1 => return crate::world::site::draw(seed),
         Level::Autopilot => return autopilot::draw(seed),

@@ -97,7 +97,7 @@ def parser() -> argparse.ArgumentParser:
     it.set_defaults(plan=plan_clients)
     add_selection(it, "--rows", [row.name for row in clients.ROWS], "*")
     add_selection(it, "--skip", [row.name for row in clients.ROWS], "")
-    add_selection(it, "--faults", list(Fault), "cut-off,*-disk,dead")
+    add_selection(it, "--faults", list(Fault), "cut-off,*-disk,dead,apart-*")
     it.add_argument("--leader", action="store_true", help="the victim is the leader, not a follower")
     it.add_argument("--rate", type=float, default=10, help="calls per second in each row")
     it.add_argument("--backlog", type=int, default=0, help="MB to write as the fault begins, to exhaust a relay")

@@ -6,7 +6,7 @@ A program reads commands from its input, and starts each at once, even while ear
     put CLIENT ID            write a key within TIMEOUT seconds; the Go program takes the value's size as a fourth word
     get CLIENT ID            read it, linearizably
 
-It reopens watches and renewals that fail, unless its library does. It prints:
+It repeats renewals that fail. It reopens a watch too, unless its library does or its row says "one watch". It prints:
 
     opened CLIENT
     ok CLIENT ID

@@ -1,4 +1,4 @@
-"""What a fault of one of three members costs each client library, by the way it connects."""
+"""What a fault among three members costs each client library, by the way it connects."""
 
 import itertools
 import random
@@ -35,6 +35,7 @@ class Route(StrEnum):
     SERVICE = "a Service"
     NGINX = "nginx"
     HAPROXY = "HAProxy"
+    TRAEFIK = "Traefik"
 
 
 @dataclass(frozen=True)
@@ -53,7 +54,7 @@ class Row:
         return self.app == "kubernetes"
 
 
-# python-etcd3 and Patroni open a stream for each renewal. They come late, so that `place` does not count those
+# The Python libraries open a stream for each renewal. They come late, so that `place` does not count those
 # streams for a row whose leases land at random members.
 ROWS = [
     *(Row("Go", "go", route) for route in Route),
@@ -62,6 +63,9 @@ ROWS = [
     Row("Rust's etcd-client", "rust", Route.ALL),
     Row("Rust's etcd-client", "rust", Route.SERVICE),
     Row("python-etcd3", "python", Route.SERVICE),
+    Row("python-etcd3 with one watch", "naive_etcd3", Route.ONE),
+    Row("aetcd with one watch", "aetcd", Route.ONE),
+    Row("etcd3gw with one watch", "etcd3gw", Route.ONE),
     Row("Patroni", "patroni", Route.ALL),
     Row("kube-apiserver", "kubernetes", Route.ALL),
     *(Row("Go with a password", "go", route, password=True) for route in Route),
@@ -116,9 +120,14 @@ class Experiment:
         def write() -> None:
             writer.call("put", "writer", LARGE_VALUE_BYTES).succeeded.wait(0.25)
 
-        faults.inject(sandbox, self.fault, index, victim, write)
+        if self.fault in faults.APART:
+            # Nobody is served meanwhile. What counts is whether clients return with the members.
+            sandbox.note("run", "all members are cut apart")
+            faults.cut_apart(members, faults.APART[self.fault])
+        else:
+            faults.inject(sandbox, self.fault, index, victim, write)
         start = time.monotonic()
-        sandbox.note("run", f"the fault of m{index} begins")
+        sandbox.note("run", "the measurement begins")
         for _ in range(self.backlog_megabytes * 1_000_000 // LARGE_VALUE_BYTES):
             write()
         time.sleep(self.seconds)
@@ -155,6 +164,8 @@ class Experiment:
                 return [[frontends.nginx(sandbox, members)]]
             case Route.HAPROXY:
                 return [[frontends.haproxy(sandbox, members)]]
+            case Route.TRAEFIK:
+                return [[frontends.traefik(sandbox, members)]]
             case _:
                 count = {Route.ALL: SIZE, Route.TWO: 2, Route.ONE: 1}[row.route]
                 return [[members[(first + at) % SIZE].endpoint for at in range(count)] for first in range(SIZE)]

@@ -1,10 +1,11 @@
-"""The faults of one member."""
+"""The faults of one member, and of the network between all."""
 
 import os
 import re
 import shutil
 import subprocess
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Sequence
 from enum import StrEnum
 
 import cluster
@@ -22,6 +23,13 @@ class Fault(StrEnum):
     HUNG_DISK = "hung-disk"
     FULL_DISK = "full-disk"
     DEAD = "dead"
+    APART_2 = "apart-2s"
+    APART_7 = "apart-7s"
+    APART_13 = "apart-13s"
+
+
+# For how many seconds all members are cut apart.
+APART = {Fault.APART_2: 2, Fault.APART_7: 7, Fault.APART_13: 13}
 
 
 def mount_volume(fault: Fault, index: int) -> None:
@@ -46,6 +54,16 @@ def inject(sandbox: Sandbox, fault: Fault, index: int, victim: cluster.Member, w
             fill(index, victim, write)
         case Fault.DEAD:
             victim.process.kill()
+
+
+def cut_apart(members: Sequence[cluster.Member], seconds: float) -> None:
+    """Returns when all members serve again."""
+    for index in range(len(members)):
+        network.cut_off([index])
+    time.sleep(seconds)
+    network.reconnect()
+    for member in members:
+        member.call("kv/range", key=cluster.encode("key"))
 
 
 def freeze(sandbox: Sandbox, index: int) -> None:

@@ -1,12 +1,13 @@
 """What stands between clients and members: a Service, proxies and an API server."""
 
+import json
 import socket
 import ssl
 import threading
 from collections.abc import Sequence
 from contextlib import closing
 from functools import partial
-from http.client import HTTPException, HTTPSConnection
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 
 from cluster import CLIENT_PORT, METRICS_PORT, PASSWORD, Member
 from network import ROUTER
@@ -14,7 +15,7 @@ from sandbox import SCRATCH, Sandbox, run, until
 
 # The readiness probe of the Helm chart.
 PROBE_PATH, PROBE_PERIOD, PROBE_TIMEOUT, PROBE_FAILURES = "/readyz?quorum", 2, 5, 2
-NGINX_PORT, HAPROXY_PORT, APISERVER_PORT = 8001, 8002, 6443
+NGINX_PORT, HAPROXY_PORT, TRAEFIK_PORT, APISERVER_PORT = 8001, 8002, 8003, 6443
 APISERVER_HEADERS = {"Authorization": f"Bearer {PASSWORD}"}
 
 
@@ -83,6 +84,30 @@ def haproxy(sandbox: Sandbox, members: Sequence[Member]) -> str:
         timeout server 1h
         {servers}""")
     return serve(sandbox, "haproxy", ["haproxy", "-db", "-n", "256", "-f", str(config)], HAPROXY_PORT)
+
+
+def traefik(sandbox: Sandbox, members: Sequence[Member]) -> str:
+    servers = [{"url": f"h2c://{member.endpoint}"} for member in members]
+    check = {"scheme": "http", "port": METRICS_PORT, "path": "/readyz", "interval": "2s", "timeout": "1s"}
+    routers = {"all": {"rule": "PathPrefix(`/`)", "service": "members"}}
+    services = {"members": {"loadBalancer": {"servers": servers, "healthCheck": check}}}
+    config = SCRATCH / "routes.yaml"
+    config.write_text(json.dumps({"http": {"routers": routers, "services": services}}))
+    flags = [
+        f"--entryPoints.clients.address={ROUTER}:{TRAEFIK_PORT}",
+        "--entryPoints.clients.transport.respondingTimeouts.readTimeout=0",
+        f"--providers.file.filename={config}",
+        "--global.checkNewVersion=false",
+    ]
+    endpoint = serve(sandbox, "traefik", ["traefik", *flags], TRAEFIK_PORT)
+
+    def has_routes() -> bool:
+        with closing(HTTPConnection(ROUTER, TRAEFIK_PORT, timeout=5)) as connection:
+            connection.request("GET", "/version")
+            return connection.getresponse().status != 404
+
+    until("Traefik has read its routes", has_routes)
+    return endpoint
 
 
 def apiserver(sandbox: Sandbox, members: Sequence[Member], program: str) -> str:

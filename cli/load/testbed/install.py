@@ -20,7 +20,10 @@ GO_CLIENT = "go.etcd.io/etcd/client/v3 v3.7.5"
 KUBERNETES = "v1.37.3"
 NODE_PACKAGES = "etcd3@1.1.2 @grpc/grpc-js@1.14.7"
 # etcd3 needs an old tenacity. grpcio-tools has the protoc for Rust's client.
-PYTHON_PACKAGES = "etcd3==0.12.0 tenacity==6.1.0 grpcio==1.86.1 grpcio-tools==1.86.1 patroni[etcd3,psycopg3]==4.1.6"
+PYTHON_PACKAGES = (
+    "etcd3==0.12.0 tenacity==6.1.0 grpcio==1.86.1 grpcio-tools==1.86.1 patroni[etcd3,psycopg3]==4.1.6 "
+    "aetcd==1.0.0 etcd3gw==2.4.2"
+)
 
 
 def build(folder: Path, files: Mapping[str, str], script: str) -> Path:
@@ -77,6 +80,18 @@ def python(cache: Path) -> list[str]:
     return [*env, str(virtualenv(cache) / "bin/python"), "-B", str(APPS / "with_etcd3.py")]
 
 
+def naive_etcd3(cache: Path) -> list[str]:
+    return [*python(cache), "--one-watch"]
+
+
+def aetcd(cache: Path) -> list[str]:
+    return [str(virtualenv(cache) / "bin/python"), "-B", str(APPS / "with_aetcd.py")]
+
+
+def etcd3gw(cache: Path) -> list[str]:
+    return [str(virtualenv(cache) / "bin/python"), "-B", str(APPS / "with_etcd3gw.py")]
+
+
 def patroni(cache: Path) -> list[str]:
     return [str(virtualenv(cache) / "bin/python"), "-B", str(APPS / "with_patroni.py")]
 
@@ -110,5 +125,6 @@ def apiserver(cache: Path, version: str = KUBERNETES) -> list[str]:
 
 
 PROGRAMS: dict[str, Callable[[Path], list[str]]] = {
-    program.__name__: program for program in (go, jetcd, node, python, patroni, rust, kubernetes, apiserver)
+    program.__name__: program
+    for program in (go, jetcd, node, python, naive_etcd3, aetcd, etcd3gw, patroni, rust, kubernetes, apiserver)
 }

@@ -1,6 +1,7 @@
 //! Watches through a proxy: many clients, one watch at the cluster.
 
-use keel_testing::calls::{KeyWatch, Rpc, sized_put_request};
+use crate::client::{Watches, prefix};
+use keel_testing::calls::{self, KeyWatch, Rpc, sized_put_request};
 use keel_testing::http::http_get;
 use keel_testing::proxy::Proxy;
 use keel_testing::server::Server;
@@ -201,6 +202,43 @@ fn a_shared_watch_is_told_no_progress_that_would_resume_it_before_its_start() {
         put(&client, "key", 1).await;
         put(&client, "key", 1).await;
         assert_eq!(future.receive().await.events.len(), 1);
+    });
+}
+
+/// Two servers stand in for a member that lags and one that is current.
+#[test]
+fn a_lagging_member_takes_no_other_watch_of_the_stream_to_before_its_start() {
+    let servers = [(); 2].map(|()| Server::start(&ours()));
+    let proxy =
+        Proxy::start("grpc-proxy", &servers.each_ref().map(Server::endpoint).join(","), &[]);
+    block_on(async {
+        // The endpoints take turns, so each server has one of the clients.
+        let mut clients = [
+            Watches::of(&proxy.endpoint, prefix("a")).await,
+            Watches::of(&proxy.endpoint, prefix("b")).await,
+        ];
+        let current = servers[0].endpoint();
+        calls::put(current, "a", "").await;
+        let listed = calls::put(current, "b", "").await;
+        let lagging = {
+            let [first, second] = &mut clients;
+            tokio::select! { _ = first.next() => 1, _ = second.next() => 0 }
+        };
+        let (stream, key) = (&mut clients[lagging], ["b", "a"][lagging]);
+        let watch =
+            pb::WatchCreateRequest { watch_id: 7, start_revision: listed + 1, ..prefix(key) };
+        stream.create(watch).await.expect("the watch is accepted");
+        calls::put(current, "other", "").await;
+        stream.request_progress();
+        loop {
+            let response = stream.next().await.expect("the stream stays open");
+            if [-1, 7].contains(&response.watch_id) {
+                break assert!(
+                    response.header.unwrap_or_default().revision >= listed,
+                    "{response:?}"
+                );
+            }
+        }
     });
 }
 

@@ -155,7 +155,9 @@ impl KvView {
     /// [`Hasher`] to run in steps.
     pub fn hasher(&self, revision: i64) -> Result<Result<Hash, Hasher>, Refusal> {
         let state = &self.0;
-        if let Some(hash) = state.hashes.iter().find(|hash| hash.revision == revision) {
+        // Zero means the newest revision, even after a compaction at zero.
+        if let Some(hash) = state.hashes.iter().find(|it| it.revision == revision && revision != 0)
+        {
             return Ok(Ok(*hash));
         }
         if revision > 0 && revision < state.compacted {

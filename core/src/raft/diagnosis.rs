@@ -3,22 +3,30 @@
 use super::Raft;
 use super::link::ReportedLink;
 use super::monitor::{BETTER_FACTOR, REVIEWS_PER_TIMEOUT, STABLE_REVIEWS, TROUBLE_REVIEWS};
-use crate::health::{HealthCause, MemberHealth};
+use crate::health::{HealthCause, MemberHealth, OutageAge, RedirectGrounds};
 use crate::limits::REQUEST_TIMEOUT_BASE;
 use crate::types::NodeId;
 use core::time::Duration;
 
 /// The reviews after which trouble is not explained by an election.
 const LASTING_REVIEWS: u32 = 2 * REVIEWS_PER_TIMEOUT;
+/// After a fault of the whole network, links return one by one. For so many reviews, a peer that serves may merely
+/// have been the first.
+const RECOVERY_REVIEWS: u32 = 2 * STABLE_REVIEWS;
+const LONG_OUTAGE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Diagnosis {
     health: MemberHealth,
     /// Reviews in a row in which other members served better.
     outdone: u32,
+    /// Those of them in which it has redirected, and could not serve at all.
+    unserved: u32,
+    /// The reviews until a silent majority is forgotten.
+    recovery_left: u32,
 }
 
-crate::code::code!(struct Diagnosis { health, outdone });
+crate::code::code!(struct Diagnosis { health, outdone, unserved, recovery_left });
 
 impl Raft {
     pub(crate) fn health(&self) -> MemberHealth {
@@ -26,7 +34,14 @@ impl Raft {
     }
 
     pub(super) fn review_health(&mut self) {
+        let is_cut_off = self.may_others_have_quorum() && self.best_peer_delay().is_none();
         let state = &mut self.monitor.diagnosis;
+        state.recovery_left =
+            if is_cut_off { RECOVERY_REVIEWS } else { state.recovery_left.saturating_sub(1) };
+        state.unserved = match state.health.grounds.outage {
+            OutageAge::None => 0,
+            _ => state.unserved.saturating_add(1),
+        };
         state.outdone = state.outdone.saturating_add(1);
         self.update_health();
     }
@@ -43,15 +58,38 @@ impl Raft {
             false => self.worst_cause(),
         };
         let cause = self.disk_failure().or(cause);
-        self.monitor.diagnosis.health = MemberHealth { cause, redirects };
+        let mut health = MemberHealth { cause, redirects, ..MemberHealth::default() };
+        if redirects {
+            health.grounds = self.redirect_grounds(health.is_serving());
+        }
+        self.monitor.diagnosis.health = health;
+    }
+
+    fn redirect_grounds(&self, is_serving: bool) -> RedirectGrounds {
+        let Diagnosis { unserved, recovery_left, .. } = self.monitor.diagnosis;
+        let outage = match unserved / REVIEWS_PER_TIMEOUT {
+            _ if is_serving => OutageAge::None,
+            0 => OutageAge::New,
+            1 => OutageAge::Short,
+            _ if self.review_interval() * unserved < LONG_OUTAGE => OutageAge::Lasting,
+            _ => OutageAge::Long,
+        };
+        RedirectGrounds {
+            is_peer_serving: recovery_left == 0 && self.best_peer_delay().is_some()
+                || mutant!(SilenceEndsStreams),
+            is_out_of_room: self.monitor.is_disk_full
+                && (self.proposal_allowance() == 0 || self.is_lagging()),
+            outage,
+        }
+    }
+
+    /// The shortest [delay](Self::client_delay) that another voter reports.
+    fn best_peer_delay(&self) -> Option<Duration> {
+        self.reports().filter(|(id, _)| self.config.votes(*id)).filter_map(|(_, it)| it.delay).min()
     }
 
     fn do_others_serve_better(&self) -> bool {
-        let best = self
-            .reports()
-            .filter(|(id, _)| self.config.votes(*id))
-            .filter_map(|(_, it)| it.delay)
-            .min();
+        let best = self.best_peer_delay();
         match self.client_delay() {
             None => {
                 best.is_some() || self.may_others_have_quorum() || mutant!(RedirectsWithoutQuorum)

@@ -158,7 +158,7 @@ impl Watcher {
     /// The first revision that the watch still needs.
     pub(super) fn next_revision(&self) -> i64 {
         match self.sync_state {
-            WatchState::Unsynced(from) => from,
+            WatchState::Unsynced(from) | WatchState::Suspended { from, .. } => from,
             WatchState::Synced(_) if mutant!(FutureWatchHearsPast) => 0,
             WatchState::Synced(_) | WatchState::EndedByCompaction => self.start,
         }

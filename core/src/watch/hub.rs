@@ -70,6 +70,8 @@ pub struct Hub {
     /// The progress timers of streams that need one.
     pub(super) timers: BTreeSet<(Instant, u32)>,
     pub(super) windows: ProgressWindows,
+    /// The suspended watches, by the time at which they end.
+    pub(super) suspended: BTreeSet<(Instant, u32)>,
     /// See [`Hub::with_step_limit`].
     pub(super) step_limit: Option<usize>,
     /// The search for the watches that a large revision concerns, while there is one.
@@ -120,6 +122,7 @@ impl Hub {
             last_stream: 0,
             timers: BTreeSet::new(),
             windows: ProgressWindows::default(),
+            suspended: BTreeSet::new(),
             step_limit: None,
             large_scan: None,
             queue: VecDeque::new(),
@@ -233,8 +236,9 @@ impl Hub {
         if !self.ready.is_empty() || self.large_scan.is_some() {
             return Some(self.now);
         }
-        let tick = self.timers.first().map(|(at, _)| *at);
-        [tick, self.windows.deadline(), self.states.deadline()].into_iter().flatten().min()
+        let [tick, denial] =
+            [&self.timers, &self.suspended].map(|it| it.first().map(|(at, _)| *at));
+        [tick, denial, self.windows.deadline(), self.states.deadline()].into_iter().flatten().min()
     }
 
     /// The state that the hub has reached.
@@ -270,6 +274,7 @@ impl Hub {
         self.now = now;
         self.states.expire(now, &self.readers);
         self.run_timers();
+        self.cancel_suspended();
     }
 
     fn finish_step(&mut self) {
@@ -313,7 +318,7 @@ impl Hub {
         let Some(keys) = watch.keys.clone().filter(|keys| !is_empty(keys)) else {
             return self.refuse(slot, "mvcc: watcher range is empty");
         };
-        if permit.as_ref().is_some_and(|permit| !permit.covers(&keys, &self.view)) {
+        if permit.as_ref().is_some_and(|permit| permit.check(&keys, &self.view).is_err()) {
             return self.refuse(slot, DENIED);
         }
         let Some(id) = self.streams.get_mut(slot).choose_id(watch.id) else {
@@ -367,21 +372,28 @@ impl Hub {
 
     /// Removes a watch that was already removed from its stream.
     fn remove_watcher(&mut self, slot: u32) {
+        self.set_aside(slot);
         let watcher = self.watchers.remove(slot);
+        if watcher.watch.progress {
+            self.streams.get_mut(watcher.stream).progress_watches -= 1;
+        }
+    }
+
+    /// Takes a watch out of whatever tracks its state. The caller gives it a new one.
+    pub(super) fn set_aside(&mut self, slot: u32) {
+        let Watcher { stream, sync_state, .. } = *self.watchers.get(slot);
         if let Some(scan) = &mut self.large_scan {
             scan.remove(slot);
         }
-        match watcher.sync_state {
+        match sync_state {
             WatchState::Synced(spot) => self.remove_synced(spot),
             WatchState::Unsynced(from) => {
-                self.streams.get_mut(watcher.stream).unsynced.remove(&(from, slot));
+                self.streams.get_mut(stream).unsynced.remove(&(from, slot));
                 self.behind -= 1;
-                self.update_ready(watcher.stream);
+                self.update_ready(stream);
             }
+            WatchState::Suspended { until, .. } => _ = self.suspended.remove(&(until, slot)),
             WatchState::EndedByCompaction => {}
-        }
-        if watcher.watch.progress {
-            self.streams.get_mut(watcher.stream).progress_watches -= 1;
         }
     }
 
@@ -400,7 +412,7 @@ impl Hub {
         self.states.advance(self.now, batch.view.kv.clone(), &self.readers);
         self.revision = self.view.kv.revision();
         assert!(self.revision >= before, "revisions never go back");
-        self.cancel_denied(&auth, before);
+        self.review_permits(&auth, before);
         if self.revision > before {
             self.send_batch(batch, before);
         }
@@ -538,7 +550,7 @@ impl Hub {
         }
     }
 
-    fn make_unsynced(&mut self, slot: u32, from: i64) {
+    pub(super) fn make_unsynced(&mut self, slot: u32, from: i64) {
         let watcher = self.watchers.get_mut(slot);
         let stream = watcher.stream;
         if let WatchState::Synced(spot) =

@@ -1,7 +1,8 @@
 //! A watch lasts as long as its user may read its keys.
 //!
 //! etcd checks the permission once, when the watch is created. Here the hub checks it again whenever
-//! users or roles change, before it sends any event of that batch.
+//! users or roles change, before it sends any event of that batch. Playbooks change a role by revoking and
+//! granting, so a watch that has only lost its permission is suspended for a while before it ends.
 
 use super::WatchResponse;
 use super::hub::Hub;
@@ -14,10 +15,24 @@ use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::time::Duration;
 
 /// etcd's reason for a denied watch.
 pub(super) const DENIED: &str =
     "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+
+/// The reason for a watch whose credentials no longer name a user. Its client may have better ones.
+const LOGGED_OUT: &str =
+    "rpc error: code = PermissionDenied desc = log in again: etcdserver: permission denied";
+
+/// How long a watch waits for a revoked permission to be granted again.
+const SUSPENSION_MAX: Duration = Duration::from_secs(10);
+
+/// What a permit has lost.
+pub(super) enum PermitLoss {
+    Credentials,
+    Permission,
+}
 
 /// The user of a watch, and the state in which the watch was permitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,15 +76,33 @@ impl WatchPermit {
     }
 
     /// Whether the user may still read these keys in this state.
-    pub(super) fn covers(&self, keys: &Keys, view: &View) -> bool {
+    pub(super) fn check(&self, keys: &Keys, view: &View) -> Result<(), PermitLoss> {
         if view.index <= self.index || !view.auth.is_enabled() {
-            return true;
+            return Ok(());
         }
-        let Some(user) = &self.user else { return false };
+        let user = self.user.as_ref().ok_or(PermitLoss::Credentials)?;
         let current = password_hash(&view.auth, &user.name);
+        if user.password.as_ref().is_some_and(|shown| Some(shown) != current) {
+            return Err(PermitLoss::Credentials);
+        }
         let identity = Identity { user: user.name.clone(), revision: view.auth.revision() };
-        user.password.as_ref().is_none_or(|shown| Some(shown) == current)
-            && view.auth.permit_range(Some(&identity), keys).is_ok()
+        view.auth.permit_range(Some(&identity), keys).map_err(|_| PermitLoss::Permission)
+    }
+}
+
+impl WatchResponse {
+    /// Whether the watch has ended with its user's permission.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_denial(&self) -> bool {
+        matches!(self, WatchResponse::Canceled { reason, .. } if reason == DENIED)
+    }
+
+    /// Whether the watch has ended with its credentials.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needs_login(&self) -> bool {
+        matches!(self, WatchResponse::Canceled { reason, .. } if reason == LOGGED_OUT)
     }
 }
 
@@ -78,31 +111,62 @@ fn password_hash<'a>(auth: &'a Auth, user: &str) -> Option<&'a Bytes> {
 }
 
 impl Hub {
-    /// Cancels the watches that have lost their permission since users and roles were `before`, at the
-    /// revision `sent`. Each response has the revision up to which its watch has all events.
-    pub(super) fn cancel_denied(&mut self, before: &Auth, sent: i64) {
+    /// Checks all permits if users or roles have changed since `before`. Synced watches have all events up to `sent`.
+    pub(super) fn review_permits(&mut self, before: &Auth, sent: i64) {
         let version = |auth: &Auth| (auth.revision(), auth.is_enabled());
         if version(before) == version(&self.view.auth) || mutant!(WatchOutlivesUser) {
             return;
         }
-        let denied = self.watchers.iter().filter(|(_, watcher)| watcher.is_denied(&self.view));
-        let reached = |it: &Watcher| match it.sync_state {
-            WatchState::Unsynced(from) => from - 1,
-            WatchState::Synced(_) | WatchState::EndedByCompaction => sent,
-        };
-        let denied: Vec<_> = denied.map(|(_, it)| (it.stream, it.id, reached(it))).collect();
-        for (stream, id, revision) in denied {
-            let answer = WatchResponse::Canceled { compacted: 0, reason: DENIED.to_string() };
-            self.cancel(stream, id, revision, answer);
+        for slot in self.watchers.iter().map(|(slot, _)| slot).collect::<Vec<_>>() {
+            let watcher = self.watchers.get(slot);
+            let (from, is_suspended) = match watcher.sync_state {
+                WatchState::Synced(_) => (watcher.start.max(sent + 1), false),
+                WatchState::Unsynced(from) => (from, false),
+                WatchState::Suspended { from, .. } => (from, true),
+                WatchState::EndedByCompaction => continue,
+            };
+            match (watcher.check_permit(&self.view), is_suspended) {
+                (Err(PermitLoss::Credentials), _) => self.deny(slot, from, LOGGED_OUT),
+                (Err(PermitLoss::Permission), false) => self.suspend(slot, from),
+                (Ok(()), true) => self.resume(slot, from),
+                (Err(PermitLoss::Permission), true) | (Ok(()), false) => {}
+            }
         }
+    }
+
+    fn suspend(&mut self, slot: u32, from: i64) {
+        let until = self.now.after(SUSPENSION_MAX);
+        self.set_aside(slot);
+        self.watchers.get_mut(slot).sync_state = WatchState::Suspended { from, until };
+        self.suspended.insert((until, slot));
+    }
+
+    fn resume(&mut self, slot: u32, from: i64) {
+        self.set_aside(slot);
+        if from > self.revision { self.make_synced(slot) } else { self.make_unsynced(slot, from) }
+    }
+
+    /// Ends the watches whose permission has not returned.
+    pub(super) fn cancel_suspended(&mut self) {
+        while let Some(&(until, slot)) = self.suspended.first()
+            && until <= self.now
+        {
+            self.deny(slot, self.watchers.get(slot).next_revision(), DENIED);
+        }
+    }
+
+    /// The response has the revision up to which the watch has all events.
+    fn deny(&mut self, slot: u32, from: i64, reason: &str) {
+        let Watcher { stream, id, .. } = *self.watchers.get(slot);
+        let answer = WatchResponse::Canceled { compacted: 0, reason: reason.to_string() };
+        self.cancel(stream, id, self.revision.min(from - 1), answer);
     }
 }
 
 impl Watcher {
-    fn is_denied(&self, view: &View) -> bool {
+    fn check_permit(&self, view: &View) -> Result<(), PermitLoss> {
         let keys = self.watch.keys.as_ref().expect("a watch without keys is refused");
-        self.sync_state != WatchState::EndedByCompaction
-            && self.permit.as_ref().is_some_and(|permit| !permit.covers(keys, view))
+        self.permit.as_ref().map_or(Ok(()), |permit| permit.check(keys, view))
     }
 }
 
@@ -178,13 +242,19 @@ mod tests {
             self.responses()
         }
 
+        fn outlast_suspensions(&mut self) -> Vec<String> {
+            self.hub.step(Instant(0).after(SUSPENSION_MAX), HubInput::Tick);
+            self.responses()
+        }
+
         fn responses(&mut self) -> Vec<String> {
             let responses = core::iter::from_fn(|| match self.hub.poll_within(|_| true)? {
                 Outgoing::Whole(delivery) => Some(delivery),
                 Outgoing::Stored(_) => panic!("the hub has no limit"),
             });
             let text = responses.map(|delivery| match delivery.answer {
-                WatchResponse::Canceled { reason, .. } if reason == DENIED => "denied".into(),
+                answer if answer.is_denial() => "denied".into(),
+                answer if answer.needs_login() => "logged out".into(),
                 WatchResponse::Refused { reason } if reason == DENIED => "refused".into(),
                 WatchResponse::Events { .. } => "events".into(),
                 other => format!("{other:?}"),
@@ -220,12 +290,15 @@ mod tests {
         let (key, range_end) = (Bytes::from("k"), Bytes::new());
         // The requests of a batch, and what the watches of a token and of a certificate get.
         let table = [
-            (vec![delete_ann()], ["denied", "denied"]),
+            (vec![delete_ann()], ["logged out", "denied"]),
             (vec![Request::RevokeRole { user, role: role.clone() }], ["denied", "denied"]),
             (vec![Request::DeleteRole { role: role.clone() }], ["denied", "denied"]),
             (vec![Request::RevokePermission { role, key, range_end }], ["denied", "denied"]),
-            (vec![new_password("ann")], ["denied", "events"]),
-            (vec![delete_ann(), add_user("ann", "new"), grant("ann", ROOT)], ["denied", "events"]),
+            (vec![new_password("ann")], ["logged out", "events"]),
+            (
+                vec![delete_ann(), add_user("ann", "new"), grant("ann", ROOT)],
+                ["logged out", "events"],
+            ),
             (vec![new_password(ROOT), add_user("bob", "hash")], ["events", "events"]),
             (vec![Request::Disable, delete_ann()], ["events", "events"]),
         ];
@@ -235,10 +308,32 @@ mod tests {
                 let mut member = WatchedStore::new(1 << 20);
                 assert_eq!(member.watch(permit("ann".into(), &member.view())), ["Created"]);
                 let batch = member.apply(&requests);
-                assert_eq!(member.step(batch), [expected], "{requests:?}");
+                let responses = [member.step(batch), member.outlast_suspensions()].concat();
+                assert_eq!(responses, [expected], "{requests:?}");
                 assert_eq!(member.hub.counts().watches, usize::from(expected == "events"));
             }
         }
+    }
+
+    #[test]
+    fn a_watch_goes_on_without_a_gap_if_its_permission_soon_returns() {
+        let mut member = WatchedStore::new(1 << 20);
+        member.watch(WatchPermit::by_token("ann".into(), &member.view()));
+        let batch =
+            member.apply(&[Request::RevokeRole { user: "ann".into(), role: "reader".into() }]);
+        assert!(member.step(batch).is_empty());
+        assert!(member.step(HubInput::Progress { stream: STREAM }).is_empty());
+        assert_eq!(member.hub.deadline(), Some(Instant(0).after(SUSPENSION_MAX)));
+
+        let batch = member.apply(&[grant("ann", "reader")]);
+        member.hub.step(Instant(0), batch);
+        let Some(Outgoing::Whole(delivery)) = member.hub.poll_within(|_| true) else {
+            panic!("the watch goes on");
+        };
+        assert!(
+            matches!(delivery.answer, WatchResponse::Events { events, .. } if events.len() == 2)
+        );
+        assert!(member.outlast_suspensions().is_empty());
     }
 
     #[test]
@@ -248,7 +343,7 @@ mod tests {
         member.step(batch);
         member.watch(WatchPermit::anonymous(&member.view()));
         let batch = member.apply(&[Request::Enable]);
-        assert_eq!(member.step(batch), ["denied"]);
+        assert_eq!(member.step(batch), ["logged out"]);
     }
 
     #[test]
@@ -259,7 +354,7 @@ mod tests {
         assert_eq!((member.step(batch).len(), member.hub.counts().behind), (0, 1));
         member.apply(&[delete_ann()]);
         let batch = member.apply(&[]);
-        assert_eq!(member.step(batch), ["denied"]);
+        assert_eq!(member.step(batch), ["logged out"]);
         assert!(member.step(HubInput::Credit { stream: STREAM, bytes: 1 << 20 }).is_empty());
     }
 

@@ -21,9 +21,9 @@ const WINDOW: Duration = Duration::from_millis(100);
 /// A stream polls if it repeats a request within this time: a window, and room for jitter.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(150);
 
-/// For how long it then counts as polling. Windows make repeated requests rare, and each time that this
-/// runs out, a read has to wait again.
-const POLLING_LASTS: Duration = Duration::from_secs(60);
+/// For how long it then counts as polling. Consecutive reads keep renewing this, since the first read after a
+/// window sends a request. A pair of lists that were close by chance must not cost the client much.
+const POLLING_LASTS: Duration = Duration::from_secs(3);
 
 /// The pause between notifications, for each watch of the stream. It limits a stream to 250 a second,
 /// whatever the rate of writes and the number of watches.

@@ -18,6 +18,8 @@ pub(super) enum WatchState {
     /// The watch was canceled because of a compaction. Its id stays in use until the client cancels
     /// it.
     EndedByCompaction,
+    /// Its user has lost the permission. If that returns in time, it goes on from this revision.
+    Suspended { from: i64, until: Instant },
 }
 
 #[derive(Clone, Debug)]

@@ -74,8 +74,8 @@
 {{- end -}}
 
 {{/*
-Not empty if members get a flag whose value is true, false or "auto": (list ROOT FLAG VALUE). "auto" sets it only for a
-new cluster, since the clients of an existing one may depend on what it changes.
+Not empty if members get a flag whose value is true, false or "auto": (list ROOT FLAG VALUE). With "auto" an existing
+cluster keeps what it has, since its clients may depend on that. A new one gets only --compact-at-quota.
 */}}
 {{- define "keel.hasSwitch" -}}
 {{- $root := index . 0 -}}
@@ -91,8 +91,5 @@ new cluster, since the clients of an existing one may depend on what it changes.
 {{- else if eq $flag "--compact-at-quota" -}}
   {{- /* It would delete history from the volumes of an earlier release. */ -}}
   {{- include "keel.hasNoVolumes" $root -}}
-{{- else if lookup "apps/v1" "StatefulSet" $root.Release.Namespace "" -}}
-  {{- /* Even a list without items is not empty if there is a cluster to ask. */ -}}
-  true
 {{- end -}}
 {{- end -}}

@@ -25,29 +25,44 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Connection {
     sender: SendRequest<Body>,
     is_like_go: bool,
+    token: Option<HeaderValue>,
 }
 
 impl Connection {
     pub(crate) async fn open<T: Testbed>(testbed: &T, member: usize) -> io::Result<Connection> {
-        Connection::with_keepalive(testbed, member, T::KEEPALIVE).await
-    }
-
-    pub(super) async fn with_keepalive(
-        testbed: &impl Testbed,
-        member: usize,
-        keepalive: Option<Duration>,
-    ) -> io::Result<Connection> {
         let mut builder = Builder::new(LocalExecutor);
-        // h2 forgets a cancelled stream by the machine's clock, and then answers its late frames.
-        builder
-            .reset_stream_duration(CANCELLED_STREAM_MEMORY)
-            .max_concurrent_reset_streams(CANCELLED_STREAMS_MAX);
-        if let Some(interval) = keepalive {
+        if let Some(interval) = T::KEEPALIVE {
             builder
                 .timer(TokioTimer::new())
                 .keep_alive_interval(interval)
                 .keep_alive_timeout(interval);
         }
+        Connection::build(builder, testbed, member).await
+    }
+
+    pub(crate) async fn without_pings(
+        testbed: &impl Testbed,
+        member: usize,
+    ) -> io::Result<Connection> {
+        Connection::build(Builder::new(LocalExecutor), testbed, member).await
+    }
+
+    /// Go's client with its defaults: it sends no pings, and no request before it has the server's settings.
+    pub(super) async fn of_go(testbed: &impl Testbed, member: usize) -> io::Result<Connection> {
+        let mut builder = Builder::new(LocalExecutor);
+        builder.initial_max_send_streams(0);
+        Ok(Connection::build(builder, testbed, member).await?.like_go())
+    }
+
+    async fn build(
+        mut builder: Builder<LocalExecutor>,
+        testbed: &impl Testbed,
+        member: usize,
+    ) -> io::Result<Connection> {
+        // h2 forgets a cancelled stream by the machine's clock, and then answers its late frames.
+        builder
+            .reset_stream_duration(CANCELLED_STREAM_MEMORY)
+            .max_concurrent_reset_streams(CANCELLED_STREAMS_MAX);
         let open = async {
             let stream = TokioIo::new(testbed.dial(member).await?);
             builder.handshake(stream).await.map_err(io::Error::other)
@@ -57,12 +72,16 @@ impl Connection {
             // Pending requests get the error as well.
             let _ = connection.await;
         });
-        Ok(Connection { sender, is_like_go: false })
+        Ok(Connection { sender, is_like_go: false, token: None })
     }
 
     /// The same connection with the headers of Go's client, for a caller that follows redirections as that does.
-    pub(super) fn like_go(self) -> Connection {
+    pub(crate) fn like_go(self) -> Connection {
         Connection { is_like_go: true, ..self }
+    }
+
+    pub(crate) fn with_token(self, token: &str) -> Connection {
+        Connection { token: token.parse().ok(), ..self }
     }
 
     /// Whether the connection accepts requests.
@@ -86,6 +105,9 @@ impl Service<Request<Body>> for Connection {
                 .headers_mut()
                 .insert(USER_AGENT, HeaderValue::from_static("keel-sim grpc-go/1"));
             request.headers_mut().insert("client-api-version", HeaderValue::from_static("3.7"));
+        }
+        if let Some(token) = &self.token {
+            request.headers_mut().insert("token", token.clone());
         }
         Box::pin(self.sender.send_request(request))
     }

@@ -175,7 +175,7 @@ impl<T: Testbed> Session<T> {
     }
 
     async fn connect(&self, member: usize) -> Result<Connection, Status> {
-        Ok(Connection::with_keepalive(&self.testbed, member, None).await?.like_go())
+        Ok(Connection::of_go(&self.testbed, member).await?)
     }
 
     fn member_after(&self, member: usize) -> usize {

@@ -178,6 +178,9 @@ actions! {
     Remove(this: Target) = "remove _", on CORE | WORLD | REAL;
     /// Enable authentication, and give clients these permissions.
     Permit(rights: Rights) = "permit _", on CORE;
+    /// Give the user of the `naive` clients the same password again, and revoke and grant its role. A scenario
+    /// with this action has authentication from its start, so it needs `clients 0`.
+    Playbook = "run-playbook", on WORLD;
     /// Change a knob during the run.
     Set(knob: String, value: String) = "set _ _" | "turn _ _", on CORE;
     /// Begin a rollout to this number of members. It replaces one that is under way.

@@ -85,6 +85,10 @@ knobs! {
     "watchers", watchers: u64 as u64 = 1, in 0..=10_000, on CORE | WORLD | REAL;
     /// Number of clients that keep a lease alive and watch all keys, spread over the members.
     "sessions", sessions: u64 as u64 = 0, in 0..=10_000, on WORLD | REAL;
+    /// Whether each member has naive clients, which must fare no worse than in a twin run with `redirect 0`: 0 or 1.
+    "naive", naive: u64 as u64 = 0, in 0..=1, on WORLD;
+    /// Whether the members have `--redirect-clients`: 0 or 1.
+    "redirect", redirect: u64 as u64 = 1, in 0..=1, on WORLD;
     /// How long a watcher needs for a response before it reads the next one.
     "linger", linger: Duration as Duration = Duration::ZERO, on CORE | WORLD | REAL;
     /// Time between a watcher's progress requests. With zero, it sends them only occasionally.

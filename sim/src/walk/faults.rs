@@ -80,6 +80,7 @@ impl Walk {
             Action::Set(knob, value) => self.env.set_knob(&knob, &value),
             Action::Compact => self.compact(),
             Action::Defragment(these) => return self.defragment(these),
+            Action::Playbook => unreachable!("only the level world has naive clients"),
             Action::Permit(rights) => return self.permit(rights),
             Action::IsolateForever(these) => self.each(these, |world, at| {
                 world.members[at].abandoned = true;

@@ -90,6 +90,7 @@ impl World {
             }),
             Action::MoveLeader(this) => self.transfer(this),
             Action::Compact => self.compact(),
+            Action::Playbook => self.run_playbook(),
             Action::Defragment(these) => self.defragment(these),
             Action::Pause(these, long) => {
                 let until = self.context.now.get().after(long);

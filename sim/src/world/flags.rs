@@ -8,7 +8,9 @@ use crate::scenario::Knobs;
 use keel_core::members::{Cluster, Member};
 use keel_core::planner::FileOptions;
 use keel_server::Config;
-use keel_server::config::{CorruptionChecks, InitialMembership, Limits, Listen, RollbackSetting};
+use keel_server::config::{
+    CorruptionChecks, InitialMembership, Limits, Listen, NO_REDIRECTS, RollbackSetting,
+};
 use keel_server::identity::Authentication;
 use keel_server::identity::passwords::{COSTS, Passwords};
 use std::net::SocketAddr;
@@ -32,8 +34,9 @@ impl Machine {
         let stream = format!("server flags {} {}", self.at, self.boots.get());
         let mut random = Random::stream(knobs.seed, &stream);
         let (way_back, autopilot) = (self.rollback(knobs), self.autopilot.borrow().clone());
-        let usual = Config { way_back, autopilot, ..self.usual_config(context) }
+        let mut usual = Config { way_back, autopilot, ..self.usual_config(context) }
             .with_leader_priority(knobs.leader_priority(self.at));
+        usual.gates.extend((knobs.redirect == 0).then_some(NO_REDIRECTS));
         if random.happens(knobs.flags) { self.varied(usual, knobs, &mut random) } else { usual }
     }
 

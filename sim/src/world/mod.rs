@@ -37,6 +37,7 @@ mod scheduler;
 pub mod site;
 mod tcp;
 mod testbed;
+pub(crate) mod twins;
 mod watcher;
 
 pub use crate::compat::{world, world_filmed, world_twice};
@@ -76,12 +77,19 @@ const SAMPLE: u64 = 16;
 
 /// Runs a scenario on a thread of its own, so that no thread-local state reaches the next run.
 pub(crate) fn run(scenario: &Scenario) -> Report {
-    on_a_thread(scenario, None, false, |_| {}).0
+    run_filmed_if(scenario, false).0
 }
 
 /// Runs a scenario, and records its timeline.
 pub(crate) fn run_with_timeline(scenario: &Scenario) -> (Report, Timeline) {
-    on_a_thread(scenario, None, true, |_| {})
+    run_filmed_if(scenario, true)
+}
+
+fn run_filmed_if(scenario: &Scenario, filmed: bool) -> (Report, Timeline) {
+    match scenario.knobs.naive {
+        0 => on_a_thread(scenario, None, filmed, |_| {}),
+        _ => twins::run(scenario, filmed),
+    }
 }
 
 /// Runs a scenario twice, and checks that both runs are equal, down to the transferred bytes.

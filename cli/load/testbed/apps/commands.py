@@ -43,6 +43,10 @@ def repeat(name: str, step: Callable[[], object], pause: float = RETRY_PAUSE) ->
     Thread(target=loop, daemon=True).start()
 
 
+def once(name: str, step: Callable[[], object]) -> None:
+    Thread(target=attempt, args=(name, step.__name__, step), daemon=True).start()
+
+
 def attempt(name: str, what: str, step: Callable[[], object]) -> bool:
     try:
         step()

@@ -1,7 +1,9 @@
 """Clients on python-etcd3, which takes one endpoint and retries nothing."""
 
+import sys
+
 import etcd3  # type: ignore[import-not-found]
-from commands import TIMEOUT, TTL, repeat, say, serve
+from commands import TIMEOUT, TTL, once, repeat, say, serve
 
 
 class Client:
@@ -13,7 +15,10 @@ class Client:
         options = [("grpc.use_local_subchannel_pool", 1)]
         self.etcd = etcd3.client(host, port, timeout=TIMEOUT, grpc_options=options)
         lease = self.etcd.lease(TTL)
-        repeat(name, self.watch)
+        if "--one-watch" in sys.argv:
+            once(name, self.watch)
+        else:
+            repeat(name, self.watch)
         repeat(name, lease.refresh, TTL / 3)
         self.etcd.put(f"lease/{name}", "", lease)
 

@@ -125,6 +125,9 @@ pub(crate) enum CtlCommand {
         /// Use the endpoints of all cluster members
         #[arg(long)]
         cluster: bool,
+        /// The same as `etcdutl defrag --data-dir`; as in etcd 3.5
+        #[arg(long, hide = true, default_value = "")]
+        data_dir: String,
         #[arg(hide = true)]
         words: Vec<String>,
     },

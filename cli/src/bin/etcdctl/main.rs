@@ -51,13 +51,16 @@ mod watcher;
 mod coverage;
 
 use args::{CtlArgs, CtlCommand, tree};
+use clap::ValueEnum;
 use client::CtlClient;
+use keel_cli::utl::MovedCommand;
 use keel_tools::exit::ExitError;
 use keel_tools::listing::JsonBytes;
 use keel_tools::{command_line, stdout};
 use keel_wire::messages::{API_VERSION, VERSION};
-use output::Output;
+use output::{Output, OutputFormat};
 use shadow::ShadowCommand;
+use snapshot::SnapshotCommand;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -72,9 +75,27 @@ fn main() -> ExitCode {
         CtlCommand::Version { .. } => stdout::print(version().as_bytes()),
         CtlCommand::Options { .. } => stdout::print(args::options().as_bytes()),
         CtlCommand::Completion { ref words } => command_line::complete(tree(), words),
+        CtlCommand::Snapshot { command: SnapshotCommand::Restore(restore) } => {
+            offline(MovedCommand::SnapshotRestore(restore), args.global.write_out)
+        }
+        CtlCommand::Snapshot { command: SnapshotCommand::Status { words } } => {
+            offline(MovedCommand::SnapshotStatus { words }, args.global.write_out)
+        }
+        CtlCommand::Defrag { data_dir, .. } if !data_dir.is_empty() => {
+            offline(MovedCommand::Defrag { data_dir }, args.global.write_out)
+        }
         _ => return remote(&matches),
     };
     command_line::exit_code(tree, end)
+}
+
+/// Runs a command on files. As in etcd 3.5, it reads neither variables nor certificates.
+fn offline(command: MovedCommand, format: OutputFormat) -> Result<(), ExitError> {
+    #[cfg(unix)]
+    keel_host::signals::exit_on_signals()?;
+    let format = format.to_possible_value().expect("each format has a name");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(command.run(format.get_name()))
 }
 
 /// Runs a command that needs a cluster; here the environment variables count, too.
@@ -138,7 +159,9 @@ async fn run(args: CtlArgs) -> Result<(), ExitError> {
         CtlCommand::MoveLeader { words } => member::move_leader(&client, output, &words).await,
         CtlCommand::Downgrade { command } => downgrade::run(&client, output, command).await,
         CtlCommand::Alarm { command } => maintenance::alarm(&client, output, command).await,
-        CtlCommand::Snapshot { command } => snapshot::run(&client, command).await,
+        CtlCommand::Snapshot { command: SnapshotCommand::Save { words, recipient } } => {
+            snapshot::run(&client, &words, &recipient).await
+        }
         CtlCommand::Defrag { cluster, .. } => maintenance::defrag(&client.of(cluster).await?).await,
         CtlCommand::Lock(lock) => lock::run(&client, output, lock).await,
         CtlCommand::Elect(elect) => elect::run(&client, output, elect).await,
@@ -147,7 +170,10 @@ async fn run(args: CtlArgs) -> Result<(), ExitError> {
         CtlCommand::Auth { command } => auth::run(&client, output, command).await,
         CtlCommand::User { command } => user::run(&client, output, command).await,
         CtlCommand::Role { command } => role::run(&client, output, command).await,
-        CtlCommand::Version { .. } | CtlCommand::Options { .. } | CtlCommand::Completion { .. } => {
+        CtlCommand::Snapshot { .. }
+        | CtlCommand::Version { .. }
+        | CtlCommand::Options { .. }
+        | CtlCommand::Completion { .. } => {
             unreachable!("commands without a client were handled before")
         }
     }

@@ -39,6 +39,15 @@ pub(crate) enum SnapshotCommand {
         #[arg(long, value_name = "KEY")]
         recipient: Vec<String>,
     },
+    /// The same as `etcdutl snapshot restore`; as in etcd 3.5
+    #[command(hide = true)]
+    Restore(Box<keel_cli::utl::Restore>),
+    /// The same as `etcdutl snapshot status`; as in etcd 3.5
+    #[command(hide = true)]
+    Status {
+        /// Snapshot file
+        words: Vec<String>,
+    },
 }
 
 /// Who is asked for a snapshot, and for whom it is encrypted.
@@ -47,9 +56,12 @@ struct SnapshotOrder<'a> {
     recipients: Option<Recipients>,
 }
 
-pub(super) async fn run(client: &CtlClient, command: SnapshotCommand) -> Result<(), ExitError> {
-    let SnapshotCommand::Save { words, recipient } = command;
-    let [to] = words.as_slice() else {
+pub(super) async fn run(
+    client: &CtlClient,
+    words: &[String],
+    recipient: &[String],
+) -> Result<(), ExitError> {
+    let [to] = words else {
         return Err(ExitError::arguments("snapshot save expects one argument <filename>"));
     };
     let to = SnapshotLocation::parse(to)?;

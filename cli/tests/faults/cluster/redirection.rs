@@ -1,6 +1,6 @@
 //! What each kind of client sees of a member whose peers are silent, on each runtime.
 
-use keel_testing::calls::{get, get_request, put, put_request};
+use keel_testing::calls::{DURING_ELECTION, get, get_request, put, put_despite, put_request};
 use keel_testing::cluster::Cluster;
 use keel_testing::files::temp_dir;
 use keel_testing::http::http_exchange;
@@ -9,7 +9,7 @@ use keel_testing::wait::{TIMEOUT, until};
 use keel_testing::{assert_contains, block_on, ours, runtimes};
 use keel_wire::messages::health::{CANNOT_SERVE, NEVER_SENT};
 use keel_wire::messages::pb::etcdserverpb::{self as pb, kv_client::KvClient};
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 use tonic::Request;
@@ -138,7 +138,7 @@ async fn assert_serves_what_needs_no_quorum(member: &Server) {
 }
 
 #[test]
-fn connections_and_watches_of_any_client_end_without_unrequested_progress() {
+fn a_long_outage_ends_connections_and_watches_of_any_client_without_unrequested_progress() {
     with_member("--redirect-clients=true", async |member, peers| {
         let mut idle = RawConnection::open(member).expect("it is healthy");
         let watches =
@@ -192,22 +192,52 @@ fn calls_of_the_go_client_are_refused_until_they_have_nowhere_else_to_go() {
 }
 
 #[test]
-fn a_member_that_disconnects_clients_answers_only_probes_and_tools_until_it_recovers() {
+fn unknown_clients_keep_their_watches_and_can_connect_during_a_short_outage() {
+    for flag in ["--redirect-clients=true", "--disconnect-clients"] {
+        with_member(flag, async |member, peers| {
+            let mut watch = BufReader::new(json_watch(member, false)).lines();
+            isolate(member, peers).await;
+            // Longer than a client would stay if a peer were known to serve.
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            assert!(RawConnection::open(member).is_some(), "gRPC would back off");
+            peers.iter().for_each(|peer| peer.signal(Signal::CONT));
+            member.wait_for_page("/readyz?quorum", "200 OK").await;
+            put_despite(DURING_ELECTION, member.endpoint(), "k", "after").await;
+            assert!(watch.any(|line| line.expect("the event comes").contains("events")), "{flag}");
+        });
+    }
+}
+
+#[test]
+fn a_member_that_disconnects_clients_refuses_all_calls_that_need_a_quorum() {
     with_member("--disconnect-clients", async |member, peers| {
-        let mut idle = RawConnection::open(member).expect("it is healthy");
         isolate(member, peers).await;
-        assert!(idle.next_of(&[GOAWAY]).is_some());
-        assert_eq!(idle.next_of(&[]), None);
-        assert!(RawConnection::open(member).is_none());
-        for path in ["kv/put", "kv/range", "watch", "lease/keepalive"] {
+        for path in ["kv/put", "kv/range"] {
             let response = http_exchange(member.endpoint(), &json_call(path, r#"{"key":"a2V5"}"#));
             assert_contains(&response.expect("the member answers"), CANNOT_SERVE);
         }
         assert_serves_what_needs_no_quorum(member).await;
+    });
+}
 
-        peers.iter().for_each(|peer| peer.signal(Signal::CONT));
+#[test]
+fn a_starved_member_that_disconnects_clients_fails_both_handshakes_and_readiness() {
+    with_member("--disconnect-clients", async |member, _| {
+        std::thread::scope(|scope| {
+            let client = scope.spawn(|| {
+                block_on(async {
+                    until("handshakes fail", async || RawConnection::open(member).is_none()).await;
+                    member.wait_for_page("/readyz", "too little CPU time").await;
+                });
+            });
+            while !client.is_finished() {
+                for (signal, millis) in [(Signal::STOP, 400), (Signal::CONT, 80)] {
+                    member.signal(signal);
+                    std::thread::sleep(Duration::from_millis(millis));
+                }
+            }
+        });
         until("handshakes succeed again", async || RawConnection::open(member).is_some()).await;
-        assert_eq!(get(member.endpoint(), "key").await.as_deref(), Some("before"));
     });
 }
 
@@ -221,17 +251,5 @@ fn without_redirection_clients_stay_and_wait() {
         tokio::time::sleep(Duration::from_secs(4)).await;
         peers.iter().for_each(|peer| peer.signal(Signal::CONT));
         assert!(matches!(connection.next_of(&[GOAWAY, RST_STREAM, HEADERS]), Some((HEADERS, _))));
-    });
-}
-
-#[test]
-fn an_idle_watch_whose_start_is_compacted_learns_where_to_resume() {
-    with_member("--disconnect-clients", async |member, peers| {
-        let watch = json_watch(member, false);
-        put(member.endpoint(), "key", "after").await;
-        member.ctl().ok("compact 3");
-        isolate(member, peers).await;
-        let lines = std::io::read_to_string(watch).expect("the watch ends");
-        assert_eq!(lines.matches("result").count(), 2, "{lines}");
     });
 }

@@ -4,8 +4,12 @@
 use crate::Pair;
 use crate::workload::{Both, Random};
 use bytes::Bytes;
+use keel_testing::calls::put;
+use keel_testing::cluster::Cluster;
+use keel_testing::files::temp_dir;
+use keel_testing::http::http_exchange;
 use keel_testing::releases::{self, Release};
-use keel_testing::{block_on, in_parallel};
+use keel_testing::{block_on, in_parallel, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::request_op::Request;
 
@@ -97,7 +101,11 @@ impl Walk {
 
     async fn compare(&mut self, revision: i64) {
         let request = pb::HashKvRequest { revision };
-        let responses = self.both.ask(&request).await;
+        let mut responses = self.both.ask(&request).await;
+        // After a compaction at zero, etcd gives its newest hash only for the explicit revision.
+        if revision == 0 && responses[1].as_ref().is_some_and(|it| it.hash_revision == 0) {
+            responses = self.both.ask(&pb::HashKvRequest { revision: self.revision }).await;
+        }
         let [ours, theirs] = responses.map(|answer| {
             answer.map(|answer| (answer.hash, answer.hash_revision, answer.compact_revision))
         });
@@ -110,6 +118,22 @@ impl Walk {
 fn hashes_are_etcds_in_every_state_of_a_small_store() {
     let peers = releases::newest();
     in_parallel(&SEEDS, |seed| block_on(compare_after_each_step(peers, *seed)));
+}
+
+#[test]
+fn after_a_compaction_at_zero_peers_get_the_answer_that_etcd_expects() {
+    for program in [ours(), releases::newest().etcd.clone()] {
+        block_on(async {
+            let dir = temp_dir();
+            let cluster = Cluster::start(dir.path(), &[program], &[]).await;
+            let member = &cluster.members[0];
+            put(member.endpoint(), "key", "value").await;
+            member.ctl().ok("compact --physical 0");
+            let request = "GET /members/hashkv HTTP/1.0\r\nContent-Length: 2\r\n\r\n{}";
+            let answer = http_exchange(&member.launch.peer, request).expect("the member answers");
+            assert!(answer.contains(r#""compact_revision":-1"#), "{answer}");
+        });
+    }
 }
 
 async fn compare_after_each_step(peers: &Release, seed: u64) {

@@ -20,6 +20,7 @@ mod json_errors;
 mod metrics;
 mod mixed;
 mod nesting;
+mod old_tools;
 mod pages;
 mod proxy;
 mod put_back;

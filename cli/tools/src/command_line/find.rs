@@ -37,9 +37,11 @@ fn subcommand<'a>(command: &'a Command, word: &OsString) -> Option<&'a Command> 
     let word = word.to_str()?;
     let like = || command.get_subcommands().filter(|inner| inner.get_name().starts_with(word));
     let exact = command.find_subcommand(word);
-    exact
-        .or_else(|| only(like()))
-        .or_else(|| only(like().filter(|inner| !BEYOND_ETCD.contains(&inner.get_name()))))
+    exact.or_else(|| only(like())).or_else(|| {
+        only(
+            like().filter(|inner| !inner.is_hide_set() && !BEYOND_ETCD.contains(&inner.get_name())),
+        )
+    })
 }
 
 /// The item of an iterator that has no other.

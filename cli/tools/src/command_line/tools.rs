@@ -100,8 +100,7 @@ pub const ETCDUTL: [&str; 20] = [
     "version",
 ];
 
-/// The command under the same name in another tool: etcd moved `snapshot restore` and
-/// `snapshot status` from etcdctl to etcdutl.
+/// The command under the same name in another tool.
 pub(super) fn elsewhere(tool: &str, names: &[&str]) -> Option<String> {
     let name = names.join(" ");
     let is_named = |command: &&str| {
@@ -120,7 +119,7 @@ mod tests {
     #[test]
     fn another_tool_has_the_command() {
         for (tool, words, expected) in [
-            ("etcdctl", "snapshot restore", Some("etcdutl snapshot restore")),
+            ("etcdctl", "snapshot salvage", Some("etcdutl snapshot salvage")),
             ("etcdctl", "inspect", Some("etcdutl inspect")),
             ("etcdctl", "ins", None),
             ("etcdctl", "put", None),

@@ -261,9 +261,7 @@ fn play(steps: Vec<Step>, value_bytes: usize) {
         match step {
             Step::Write(changes) => write(&mut store, &mut model, &changes, value_bytes),
             Step::Compact(back) => {
-                // As in etcd, a compaction at revision zero would store a hash that is also
-                // returned for zero as "current".
-                let revision = (model.revision - i64::from(back)).max(1);
+                let revision = (model.revision - i64::from(back)).max(0);
                 let accepted = store.compact(revision).is_ok();
                 assert_eq!(accepted, revision > model.compacted);
                 model.compacted = model.compacted.max(revision);

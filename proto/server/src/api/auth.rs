@@ -3,6 +3,7 @@
 
 use super::ServiceContext;
 use super::identity::CallerIdentity;
+use super::open_streams::StreamClient;
 use crate::admission::Account;
 use crate::identity::TokenKind;
 use crate::telemetry::audit::CallRecord;
@@ -65,7 +66,7 @@ impl pb::AuthService for ServiceContext {
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
         CallRecord::of(&request).add_detail("name", &request.get_ref().name);
         let account = request.extensions().get::<Account>().cloned().unwrap_or_default();
-        let early_end = self.open_streams.register_login(request.metadata());
+        let early_end = self.open_streams.register_login(StreamClient::of(&request));
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         tokio::select! {
             biased;
@@ -149,7 +150,11 @@ impl pb::AuthService for ServiceContext {
         let asked = request.get_mut();
         let password = std::mem::take(&mut asked.password);
         if !password.is_empty() {
-            asked.hashed_password = self.hash(password).await?;
+            let present =
+                self.handle.latest().auth.users().get(&asked.name).map(|it| it.hash.clone());
+            let passwords = &self.info.authentication.passwords;
+            let hash = passwords.hash_unless_same(password, &present.unwrap_or_default()).await?;
+            asked.hashed_password = STANDARD.encode(hash);
         }
         let (header, _) =
             self.propose_auth_request(request, entry!(auth_user_change_password)).await?;

@@ -7,7 +7,7 @@ use super::key_queue::{
     KeyChanges, QueueHead, QueueRequest, compare_create_revision, delete_if_unchanged, oldest,
     queue_key_range, queue_of, write,
 };
-use super::open_streams::StreamEnd;
+use super::open_streams::{StreamClient, StreamEnd};
 use super::pieces::{LargeResponse, PIECE_BYTES, Pieces};
 use super::version_source::VersionSource;
 use bytes::Bytes;
@@ -76,7 +76,7 @@ impl ElectionService for ServiceContext {
         &self,
         request: Request<election::LeaderRequest>,
     ) -> Result<Response<Observation>, Status> {
-        let stream_end = self.open_streams.register_observer(request.metadata());
+        let stream_end = self.open_streams.register_observer(StreamClient::of(&request));
         let by = self.hold_token(self.extract_caller(&request));
         let large = LargeResponse::of(&request).expect("no other service calls it");
         let queue = queue_of(&request.into_inner().name);

@@ -1,7 +1,7 @@
 //! gRPC's standard health service.
 
 use super::ServiceContext;
-use super::open_streams::StreamEnd;
+use super::open_streams::{StreamClient, StreamEnd};
 use keel_wire::messages::wire::tree::health as pb;
 use pb::health_check_response::ServingStatus;
 use std::pin::Pin;
@@ -44,7 +44,7 @@ impl pb::HealthService for ServiceContext {
         &self,
         request: Request<pb::HealthCheckRequest>,
     ) -> Result<Response<HealthStream>, Status> {
-        let stream_end = self.open_streams.register_stream(request.metadata());
+        let stream_end = self.open_streams.register_stream(StreamClient::of(&request));
         let standing = self.serving_status(&request.into_inner().service);
         let status = standing.unwrap_or(ServingStatus::ServiceUnknown).into();
         Ok(Response::new(HealthStream {

@@ -6,6 +6,7 @@
 use super::Services;
 use super::identity::CallerIdentity;
 use super::keep_alives::KeepAlives;
+use super::open_streams::StreamClient;
 use crate::rpcs::RPCS;
 use crate::telemetry::audit::ClientInfo;
 use crate::telemetry::metrics::StreamingCall;
@@ -18,7 +19,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio_stream::Stream;
-use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 /// The room for requests that an idle stream does not keep, in bytes.
@@ -45,8 +45,8 @@ impl Services {
             .inspect_err(|status| begun.done.end(status))?;
         let mut by = CallerIdentity::of(request.headers(), request.extensions());
         (by.span, by.record) = (begun.span, begun.record);
-        let metadata = MetadataMap::from_headers(request.headers().clone());
-        let stream_end = context.open_streams.register_keep_alives(&metadata);
+        let client = StreamClient::new(request.headers(), request.extensions());
+        let stream_end = context.open_streams.register_keep_alives(client);
         let requests = ReceivedRequests::new(self.framed_max() - PREFIX);
         let renewals = KeepAlives::new(context, by, stream_end, requests);
         Ok(Box::new(OpenKeepAlives { renewals, call: begun.done.streaming() }))

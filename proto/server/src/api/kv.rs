@@ -9,8 +9,8 @@ use super::size_limits::SizeLimit;
 use crate::admission::Account;
 use crate::rpcs::{self, RPCS};
 use keel_core::command::{
-    Command, DeleteReply, Kind, OpReply, PutReply, Range, RangeReply, SortOrder, SortTarget, Txn,
-    TxnReply,
+    Command, DeleteReply, Kind, Op, OpReply, PutReply, Range, RangeReply, SortOrder, SortTarget,
+    Txn, TxnReply,
 };
 use keel_core::mvcc::KvView;
 use keel_core::node::put_cost;
@@ -51,7 +51,7 @@ impl pb::KvService for ServiceContext {
         if is_filtered(&range) {
             return Err(BadRequest::NoRevisionFilters.into());
         }
-        let view = Arc::unwrap_or_clone(self.read_view(serializable).await?);
+        let view = Arc::unwrap_or_clone(self.read_view(serializable, range.revision).await?);
         self.authorize_read(&by, &view, |auth, by| auth.permit_range(by, &range.keys)).await?;
         large.send(RangeStream::new(self.clone(), by.account.clone(), view, range).into_messages());
         Ok(Response::new(tokio_stream::empty()))
@@ -209,13 +209,21 @@ impl ServiceContext {
     }
 
     /// The state for a read: confirmed by a quorum round, or the newest local one if it is
-    /// serializable.
-    async fn read_view(&self, serializable: bool) -> Result<Arc<View>, Status> {
+    /// serializable. A revision that this member lacks may have been committed a moment ago, so it asks the leader
+    /// before it calls that a future one.
+    async fn read_view(&self, serializable: bool, revision: i64) -> Result<Arc<View>, Status> {
         if !serializable && self.handle.is_learner() {
             return Err(refusal::BadRequest::NotForLearners.into());
         }
         if serializable {
-            return Ok(self.handle.latest_on_shard());
+            let local = self.handle.latest_on_shard();
+            if revision <= local.kv.revision()
+                || self.handle.is_unavailable()
+                || !self.reaches_leader()
+            {
+                return Ok(local);
+            }
+            return Ok(self.handle.read_on_shard().await.unwrap_or(local));
         }
         self.handle.read_on_shard().await.map_err(|why| {
             self.metrics.read_index_failed(!is_timeout(why));
@@ -229,7 +237,7 @@ impl ServiceContext {
         serializable: bool,
         range: &Range,
     ) -> Result<Outlined<pb::RangeResponse>, Status> {
-        let view = self.read_view(serializable).await?;
+        let view = self.read_view(serializable, range.revision).await?;
         self.authorize_read(by, &view, |auth, by| auth.permit_range(by, &range.keys)).await?;
         let begun = self.info.timing.now();
         let revision = view.kv.revision();
@@ -250,7 +258,7 @@ impl ServiceContext {
         serializable: bool,
         txn: Txn,
     ) -> Result<Outlined<pb::TxnResponse>, Status> {
-        let view = self.read_view(serializable).await?;
+        let view = self.read_view(serializable, newest_revision_read(&txn)).await?;
         self.authorize_read(by, &view, |auth, by| auth.permit_reads(by, &txn)).await?;
         let (txn, term) = (Arc::new(txn), view.term);
         let (answer, operations) = if view.kv.is_small_txn(&txn) {
@@ -347,6 +355,15 @@ impl ServiceContext {
         record.answered(answer.as_ref().ok().map(|answer| &answer.message));
         answer.map_err(refusal::status)
     }
+}
+
+/// The highest revision that a transaction's own ranges name. One with a nested transaction is not serializable.
+fn newest_revision_read(txn: &Txn) -> i64 {
+    let revisions = txn.success.iter().chain(&txn.failure).filter_map(|op| match op {
+        Op::Range(range) => Some(range.revision),
+        _ => None,
+    });
+    revisions.max().unwrap_or(0)
 }
 
 /// Reads a small range at once, and a large one in turns.

@@ -3,6 +3,7 @@
 use super::ServiceContext;
 use super::identity::CallerIdentity;
 use super::keep_alives::{KeepAlives, refused_by_leader, undecodable};
+use super::open_streams::StreamClient;
 use super::pieces::{LargeResponse, Outlined};
 use crate::node::LeaderResponse;
 use http::StatusCode;
@@ -73,7 +74,7 @@ impl pb::LeaseService for ServiceContext {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let by = self.extract_caller(&request);
-        let stream_end = self.open_streams.register_keep_alives(request.metadata());
+        let stream_end = self.open_streams.register_keep_alives(StreamClient::of(&request));
         Ok(Response::new(KeepAlives::new(self, by, stream_end, request.into_inner())))
     }
 

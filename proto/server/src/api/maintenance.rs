@@ -212,6 +212,20 @@ impl ServiceContext {
         }
     }
 
+    /// After a compaction at zero, a leader of etcd takes that compaction's hash for its newest. It would raise the
+    /// alarm for a member whose answer is newer.
+    pub(crate) async fn hash_kv_for_peer(
+        &self,
+        revision: i64,
+    ) -> Result<keel_core::mvcc::Hash, Status> {
+        let of_zero =
+            self.handle.latest().kv.compaction_hashes().iter().find(|it| it.revision == 0).copied();
+        match of_zero.filter(|_| revision == 0) {
+            Some(hash) => Ok(hash),
+            None => self.hash_kv_at(revision).await,
+        }
+    }
+
     pub(crate) async fn hash_kv_at(&self, revision: i64) -> Result<keel_core::mvcc::Hash, Status> {
         let begun = self.info.timing.now();
         let view = self.handle.latest();

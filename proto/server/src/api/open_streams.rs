@@ -3,16 +3,18 @@
 //! long. Without a leader, new streams of the latter kind are refused, too. Watches and keep-alives
 //! also end while the member [redirects](super::redirect).
 
-use super::redirect::fails_over;
+use super::redirect::{ConnectionRedirects, resumes_streams};
+use http::{Extensions, HeaderMap};
 use keel_core::{Instant, Refusal};
 use keel_wire::messages::refusal;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tonic::Status;
-use tonic::metadata::MetadataMap;
 
 /// Consecutive checks without a leader that end streams; there is one check per election timeout.
 pub(super) const LEADERLESS_CHECKS_MAX: u32 = 3;
@@ -36,6 +38,14 @@ struct StreamRegistry {
     /// Whether streams were redirected since a leader was last known.
     has_redirected: bool,
     streams: Vec<OpenStream>,
+    /// The addresses whose resuming streams keep arriving at this unavailable member.
+    visits: BTreeMap<Option<IpAddr>, Visits>,
+}
+
+#[derive(Debug)]
+struct Visits {
+    first: Instant,
+    last: Instant,
 }
 
 impl StreamRegistry {
@@ -50,12 +60,31 @@ struct OpenStream {
     kind: StreamKind,
     /// When an eviction has first found it.
     noticed: Option<Instant>,
-    wants_leader: bool,
-    /// Whether its client opens it again after an error.
-    resumes: bool,
-    /// Whether it ends as soon as the member stops.
-    stops: bool,
+    client: StreamClient,
     end: oneshot::Sender<Status>,
+}
+
+/// Who has opened a stream.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct StreamClient {
+    wants_leader: bool,
+    /// Whether it is known to open the stream again after an error.
+    resumes: bool,
+    ip: Option<IpAddr>,
+}
+
+impl StreamClient {
+    pub(super) fn new(headers: &HeaderMap, extensions: &Extensions) -> StreamClient {
+        StreamClient {
+            wants_leader: headers.get("hasleader").is_some_and(|value| value == "true"),
+            resumes: resumes_streams(headers, extensions),
+            ip: extensions.get().and_then(ConnectionRedirects::ip),
+        }
+    }
+
+    pub(super) fn of<T>(request: &tonic::Request<T>) -> StreamClient {
+        StreamClient::new(request.metadata().as_ref(), request.extensions())
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -76,12 +105,27 @@ pub(super) struct Eviction {
     pub(super) now: Instant,
     /// Since when the member is unavailable.
     pub(super) since: Instant,
-    /// How long a stream stays whose client may not resume it.
-    pub(super) grace: Duration,
-    /// How long a login or a stream's first renewal may take.
-    pub(super) timeout: Duration,
+    pub(super) scope: EvictionScope,
+    pub(super) election: Duration,
     /// Whether there is a path to the leader.
     pub(super) may_renew: bool,
+}
+
+impl Eviction {
+    /// For how long a client that comes back may just have had bad luck.
+    fn search_time(self) -> Duration {
+        self.election * LEADERLESS_CHECKS_MAX
+    }
+}
+
+/// Whose streams an eviction ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum EvictionScope {
+    /// Those of clients that are known to resume.
+    Resuming,
+    /// Also keep-alives from before the outage, whose leases would expire if others serve.
+    ResumingAndRenewing,
+    All,
 }
 
 impl OpenStreams {
@@ -96,45 +140,35 @@ impl OpenStreams {
     }
 
     /// The early end of a stream that has no end of its own.
-    pub(super) fn register_stream(&self, metadata: &MetadataMap) -> StreamEnd {
-        self.register(metadata, StreamKind::Health, true)
+    pub(super) fn register_stream(&self, client: StreamClient) -> StreamEnd {
+        self.register(StreamClient { resumes: false, ..client }, StreamKind::Health)
     }
 
     /// The early end of a login, if its client would repeat it.
-    pub(super) fn register_login(&self, metadata: &MetadataMap) -> StreamEnd {
-        match fails_over(metadata.as_ref()) {
-            true => self.register(metadata, StreamKind::Login, false),
+    pub(super) fn register_login(&self, client: StreamClient) -> StreamEnd {
+        match client.resumes {
+            true => self.register(client, StreamKind::Login),
             false => StreamEnd { ended: None, kind: StreamKind::Login },
         }
     }
 
-    pub(super) fn register_observer(&self, metadata: &MetadataMap) -> StreamEnd {
-        self.register(metadata, StreamKind::Observer, true)
+    pub(super) fn register_observer(&self, client: StreamClient) -> StreamEnd {
+        self.register(StreamClient { resumes: false, ..client }, StreamKind::Observer)
     }
 
-    pub(super) fn register_keep_alives(&self, metadata: &MetadataMap) -> StreamEnd {
-        self.register(metadata, StreamKind::KeepAlives { has_renewed: Arc::default() }, true)
+    pub(super) fn register_keep_alives(&self, client: StreamClient) -> StreamEnd {
+        self.register(client, StreamKind::KeepAlives { has_renewed: Arc::default() })
     }
 
-    /// The early end of a watch stream: when the member stops, it ends with its hub instead.
-    pub(super) fn register_watch_stream(&self, metadata: &MetadataMap) -> StreamEnd {
-        self.register(metadata, StreamKind::Watches, wants_leader(metadata))
+    pub(super) fn register_watch_stream(&self, client: StreamClient) -> StreamEnd {
+        self.register(client, StreamKind::Watches)
     }
 
-    fn register(&self, metadata: &MetadataMap, kind: StreamKind, stops: bool) -> StreamEnd {
+    fn register(&self, client: StreamClient, kind: StreamKind) -> StreamEnd {
         let (end, ended) = oneshot::channel();
-        let can_resume = !matches!(kind, StreamKind::Health | StreamKind::Observer);
-        let resumes = can_resume && fails_over(metadata.as_ref());
-        let open = OpenStream {
-            kind: kind.clone(),
-            noticed: None,
-            wants_leader: wants_leader(metadata),
-            resumes,
-            stops,
-            end,
-        };
+        let open = OpenStream { kind: kind.clone(), noticed: None, client, end };
         let mut inner = self.lock();
-        if inner.stopping && stops {
+        if inner.stopping && open.ends_at_stop() {
             open.end(Refusal::Stopped);
         } else {
             inner.streams.push(open);
@@ -144,9 +178,12 @@ impl OpenStreams {
 
     /// Ends the streams that are due. Returns how many were still open.
     pub(super) fn redirect(&self, eviction: Eviction, why: &Status) -> usize {
-        let mut inner = self.lock();
-        inner.has_redirected = true;
-        let streams = inner.streams.extract_if(.., |stream| stream.is_due(eviction));
+        let StreamRegistry { has_redirected, streams, visits, .. } = &mut *self.lock();
+        *has_redirected = true;
+        visits.retain(|_, it| {
+            it.last >= eviction.since && eviction.now.since(it.last) < eviction.search_time()
+        });
+        let streams = streams.extract_if(.., |stream| stream.is_due(eviction, visits));
         streams.filter_map(|stream| stream.end.send(why.clone()).ok()).count()
     }
 
@@ -163,9 +200,9 @@ impl OpenStreams {
         inner.streams.retain(|stream| !stream.end.is_closed());
         if inner.leaderless_checks >= LEADERLESS_CHECKS_MAX {
             let spares = inner.spares_redirected();
-            let ended = inner
-                .streams
-                .extract_if(.., |stream| stream.wants_leader && !(spares && stream.resumes));
+            let ended = inner.streams.extract_if(.., |stream| {
+                stream.client.wants_leader && !(spares && stream.client.resumes)
+            });
             ended.for_each(|stream| stream.end(Refusal::NoLeader));
         }
     }
@@ -176,7 +213,7 @@ impl OpenStreams {
         inner.stopping = true;
         inner
             .streams
-            .extract_if(.., |stream| stream.stops)
+            .extract_if(.., |stream| stream.ends_at_stop())
             .for_each(|stream| stream.end(Refusal::Stopped));
     }
 
@@ -186,27 +223,50 @@ impl OpenStreams {
 }
 
 impl OpenStream {
-    fn is_due(&mut self, Eviction { now, since, grace, timeout, may_renew }: Eviction) -> bool {
-        let waited = now.since(since.max(*self.noticed.get_or_insert(now)));
+    fn is_due(
+        &mut self,
+        eviction: Eviction,
+        visits: &mut BTreeMap<Option<IpAddr>, Visits>,
+    ) -> bool {
+        let Eviction { now, since, scope, election, may_renew } = eviction;
+        let arrived = since.max(*self.noticed.get_or_insert(now));
+        let waited = now.since(arrived);
         let is_stuck = match &self.kind {
             StreamKind::Health => false,
-            StreamKind::Login => !may_renew && waited >= timeout,
-            StreamKind::KeepAlives { has_renewed } if may_renew => {
-                !has_renewed.load(Ordering::Relaxed) && waited >= timeout
-            }
+            StreamKind::Login => !may_renew && waited >= election,
+            StreamKind::KeepAlives { .. } if may_renew => !self.has_renewed() && waited >= election,
             _ => true,
         };
-        is_stuck && (self.resumes || waited >= grace)
+        match scope {
+            _ if !is_stuck => false,
+            EvictionScope::All => true,
+            _ if self.client.resumes => {
+                let visits =
+                    visits.entry(self.client.ip).or_insert(Visits { first: now, last: now });
+                visits.last = now;
+                // Whoever keeps coming back has nowhere else to go, and may stay twice as long each time.
+                waited + eviction.search_time() >= arrived.since(visits.first)
+            }
+            EvictionScope::ResumingAndRenewing => {
+                self.has_renewed() && waited >= eviction.search_time()
+            }
+            EvictionScope::Resuming => false,
+        }
+    }
+
+    fn has_renewed(&self) -> bool {
+        matches!(&self.kind, StreamKind::KeepAlives { has_renewed } if has_renewed.load(Ordering::Relaxed))
+    }
+
+    /// A login is completed, and watches end with their hub, which tells them where to resume.
+    fn ends_at_stop(&self) -> bool {
+        !matches!(self.kind, StreamKind::Login | StreamKind::Watches)
     }
 
     fn end(self, why: Refusal) {
         // The client may have gone.
         let _ = self.end.send(refusal::status(why));
     }
-}
-
-fn wants_leader(metadata: &MetadataMap) -> bool {
-    metadata.get("hasleader").is_some_and(|value| value == "true")
 }
 
 /// The signal that ends a stream early.
@@ -240,14 +300,19 @@ impl StreamEnd {
 
 #[cfg(test)]
 mod tests {
+    use super::EvictionScope::{All, Resuming, ResumingAndRenewing};
     use super::*;
     use std::task::Waker;
 
-    /// An eviction at this second of an outage that began at another.
-    fn evict(streams: &OpenStreams, (since, now): (u64, u64), may_renew: bool) {
-        let [since, now] = [since, now].map(|it| Instant(0).after(Duration::from_secs(it)));
-        let timeout = Duration::from_secs(1);
-        let eviction = Eviction { now, since, grace: Duration::from_secs(3), timeout, may_renew };
+    const PLAIN: StreamClient = StreamClient { wants_leader: false, resumes: false, ip: None };
+    const WANTS_LEADER: StreamClient = StreamClient { wants_leader: true, ..PLAIN };
+    const RESUMES: StreamClient = StreamClient { resumes: true, ..PLAIN };
+
+    /// An eviction at this second of an outage.
+    fn evict(streams: &OpenStreams, second: u64, scope: EvictionScope, may_renew: bool) {
+        let (now, election) =
+            (Instant(0).after(Duration::from_secs(second)), Duration::from_secs(1));
+        let eviction = Eviction { now, since: Instant(0), scope, election, may_renew };
         streams.redirect(eviction, &Status::unavailable("sick"));
     }
 
@@ -256,19 +321,11 @@ mod tests {
         leaving.poll(&mut cx).map(|status| status.message().to_owned())
     }
 
-    fn wants_leader() -> MetadataMap {
-        let mut wants = MetadataMap::new();
-        wants.insert("hasleader", "true".parse().expect("a value"));
-        wants
-    }
-
     #[test]
     fn streams_that_want_a_leader_end_at_the_third_look_without_one() {
         let leaderless = OpenStreams::default();
-        let (mut one, mut other) = (
-            leaderless.register_stream(&wants_leader()),
-            leaderless.register_stream(&MetadataMap::new()),
-        );
+        let (mut one, mut other) =
+            (leaderless.register_stream(WANTS_LEADER), leaderless.register_stream(PLAIN));
         for led in [false, false, true, false, false] {
             leaderless.record_leader_check(led);
             assert_eq!(ends(&mut one), None);
@@ -280,13 +337,13 @@ mod tests {
 
     #[test]
     fn a_redirected_stream_may_come_back_for_longer_than_it_could_have_stayed() {
-        let (streams, mut failover) = (OpenStreams::default(), wants_leader());
-        failover.insert("keel-failover", "true".parse().expect("a value"));
-        let mut both = [&failover, &wants_leader()].map(|it| streams.register_watch_stream(it));
-        evict(&streams, (0, 0), false);
+        let (streams, failover) =
+            (OpenStreams::default(), StreamClient { wants_leader: true, ..RESUMES });
+        let mut both = [failover, WANTS_LEADER].map(|it| streams.register_watch_stream(it));
+        evict(&streams, 0, Resuming, false);
         assert_eq!(both.each_mut().map(ends), [Some(String::from("sick")), None]);
 
-        both[0] = streams.register_watch_stream(&failover);
+        both[0] = streams.register_watch_stream(failover);
         for (ended, readmits) in [
             ([false, false], true),
             ([false, false], true),
@@ -302,44 +359,70 @@ mod tests {
     }
 
     #[test]
-    fn other_clients_keep_their_streams_through_short_outages() {
-        let (streams, plain) = (OpenStreams::default(), MetadataMap::new());
-        let mut health = streams.register_stream(&plain);
+    fn streams_of_unknown_clients_end_only_within_the_scope() {
+        let streams = OpenStreams::default();
         let mut open = [
-            streams.register_watch_stream(&plain),
-            streams.register_observer(&plain),
-            streams.register_keep_alives(&plain),
+            streams.register_keep_alives(PLAIN),
+            streams.register_keep_alives(PLAIN),
+            streams.register_watch_stream(PLAIN),
+            streams.register_observer(RESUMES),
+            streams.register_stream(PLAIN),
         ];
-        for (time, has_ended) in
-            [((0, 0), false), ((0, 2), false), ((9, 11), false), ((9, 12), true)]
-        {
-            evict(&streams, time, false);
-            assert_eq!(open.each_mut().map(|it| ends(it).is_some()), [has_ended; 3], "at {time:?}");
+        open[0].record_renewal();
+        for (second, scope, ended) in [
+            (0, ResumingAndRenewing, [0, 0, 0, 0, 0]),
+            (20, Resuming, [0, 0, 0, 0, 0]),
+            (21, ResumingAndRenewing, [1, 0, 0, 0, 0]),
+            (22, All, [0, 1, 1, 1, 0]),
+        ] {
+            evict(&streams, second, scope, false);
+            assert_eq!(
+                open.each_mut().map(|it| u8::from(ends(it).is_some())),
+                ended,
+                "at {second} s"
+            );
         }
-        assert_eq!(ends(&mut health), None);
+    }
+
+    #[test]
+    fn whoever_keeps_coming_back_is_sent_away_ever_more_rarely() {
+        let streams = OpenStreams::default();
+        let mut open = streams.register_watch_stream(RESUMES);
+        let evictions = (0..100).filter(|second| {
+            evict(&streams, *second, Resuming, false);
+            let has_ended = ends(&mut open).is_some();
+            if has_ended {
+                open = streams.register_watch_stream(RESUMES);
+            }
+            has_ended
+        });
+        assert_eq!(evictions.collect::<Vec<_>>(), [0, 1, 2, 3, 5, 9, 17, 33, 65]);
+
+        let ip = Some([192, 0, 2, 1].into());
+        let mut newcomer = streams.register_watch_stream(StreamClient { ip, ..RESUMES });
+        evict(&streams, 100, Resuming, false);
+        assert!(ends(&mut newcomer).is_some());
     }
 
     #[test]
     fn keep_alives_that_work_stay_while_there_is_a_path_to_the_leader() {
-        let (streams, mut failover) = (OpenStreams::default(), MetadataMap::new());
-        failover.insert("keel-failover", "true".parse().expect("a value"));
-        let mut open = [(); 2].map(|()| streams.register_keep_alives(&failover));
+        let streams = OpenStreams::default();
+        let mut open = [(); 2].map(|()| streams.register_keep_alives(RESUMES));
         open[0].record_renewal();
         for (now, may_renew, ended) in
             [(0, true, [false, false]), (60, true, [false, true]), (61, false, [true, false])]
         {
-            evict(&streams, (0, now), may_renew);
+            evict(&streams, now, Resuming, may_renew);
             assert_eq!(open.each_mut().map(|it| ends(it).is_some()), ended, "after {now} s");
         }
     }
 
     #[test]
     fn a_login_that_is_repeated_does_not_wait_long_at_a_member_that_is_cut_off() {
-        let (streams, mut failover) = (OpenStreams::default(), MetadataMap::new());
-        failover.insert("keel-failover", "true".parse().expect("a value"));
-        let mut open = [failover, MetadataMap::new()].map(|it| streams.register_login(&it));
+        let streams = OpenStreams::default();
+        let mut open = [RESUMES, PLAIN].map(|it| streams.register_login(it));
         for (now, may_renew, has_ended) in [(0, false, false), (5, true, false), (6, false, true)] {
-            evict(&streams, (0, now), may_renew);
+            evict(&streams, now, Resuming, may_renew);
             assert_eq!(
                 open.each_mut().map(|it| ends(it).is_some()),
                 [has_ended, false],
@@ -351,11 +434,9 @@ mod tests {
     #[test]
     fn all_streams_end_when_the_member_stops_and_those_that_still_begin() {
         let leaderless = OpenStreams::default();
-        let mut open =
-            [wants_leader(), MetadataMap::new()].map(|wants| leaderless.register_stream(&wants));
+        let mut open = [WANTS_LEADER, PLAIN].map(|wants| leaderless.register_stream(wants));
         leaderless.stop();
-        for leaving in open.iter_mut().chain([&mut leaderless.register_stream(&MetadataMap::new())])
-        {
+        for leaving in open.iter_mut().chain([&mut leaderless.register_stream(PLAIN)]) {
             assert_eq!(ends(leaving).as_deref(), Some("etcdserver: server stopped"));
         }
     }

@@ -24,7 +24,7 @@ impl Services {
     }
 
     /// Begins a call with a whole body. `None` if that is no valid message, which tonic explains to the
-    /// client.
+    /// client, or if the call may have to be refused with a reset of its stream.
     pub(crate) fn begin_kv<B>(
         &self,
         method: KvMethod,
@@ -32,6 +32,9 @@ impl Services {
         body: &Bytes,
         (client, account): (&Arc<ClientInfo>, &Account),
     ) -> Option<KvCall> {
+        if self.context.refuses_any_client() {
+            return None;
+        }
         let message = whole_message(body, self.framed_max())?;
         let message = (method.decode)(message).ok()?;
         let begun = self.begin(Some(method.rpc), request, client);

@@ -3,7 +3,7 @@
 use super::ServiceContext;
 use super::event_source::{EventFields, EventSource, overtaken};
 use super::identity::CallerIdentity;
-use super::open_streams::StreamEnd;
+use super::open_streams::{StreamClient, StreamEnd};
 use super::pieces::{LargeResponse, PIECE_BYTES, Pieces};
 use super::redirect::fails_over;
 use crate::admission::Charge;
@@ -51,7 +51,7 @@ impl pb::WatchService for ServiceContext {
         let by = self.hold_token(self.extract_caller(&request));
         let stream = self.hub.open_for(Some(&by.account));
         let large = LargeResponse::of(&request).expect("no other service calls it");
-        let stream_end = self.open_streams.register_watch_stream(request.metadata());
+        let stream_end = self.open_streams.register_watch_stream(StreamClient::of(&request));
         let wants_resume_points = request.metadata().contains_key(FAILOVER_HEADER);
         let resumes = fails_over(request.metadata().as_ref());
         let created_revision = CreatedRevision::for_client(request.metadata().as_ref());
@@ -67,7 +67,7 @@ impl pb::WatchService for ServiceContext {
             over: false,
             permission_check,
             stream_end,
-            is_redirected: false,
+            ending: None,
             resumes,
             wants_resume_points,
             created_revision,
@@ -94,8 +94,8 @@ pub(crate) struct WatchStream {
     /// The permission check of a new watch. Later requests wait for it.
     permission_check: Option<PermissionCheck>,
     stream_end: StreamEnd,
-    /// Whether it ends as soon as its watches know where to resume.
-    is_redirected: bool,
+    /// The error with which it ends as soon as its watches know where to resume.
+    ending: Option<Status>,
     /// Whether its client is known to log in again and resume its watches if it ends.
     resumes: bool,
     /// Whether all its watches take a progress notification then, as those of keel's tools do.
@@ -247,22 +247,41 @@ impl WatchStream {
             !watch.wants_progress
                 && watch.resumes_from >= self.context.handle.latest().kv.compacted()
         };
-        self.is_redirected
-            && matches!(delivery.answer, WatchResponse::Progress)
-            && self.watches.begun.get(&delivery.id).is_none_or(does_without)
+        matches!(delivery.answer, WatchResponse::Progress)
+            && self.watches.begun.get(&delivery.id).map_or(self.ending.is_some(), does_without)
     }
 
-    /// Ends the stream in place of a watch that has lost its permit. Go's client would take a cancellation for its
-    /// own, and close the channel without an error. On a new stream it logs in again, so the watch either goes on
-    /// or is refused with a reason. Returns the watch's resume point, if its client needs that.
-    fn ask_for_login(&mut self, denial: Delivery) -> Option<pb::WatchResponse> {
-        if !std::mem::replace(&mut self.is_redirected, true) {
-            self.stream
-                .redirect(&format!("{CANNOT_SERVE} this stream: users or roles have changed"));
+    /// The one way in which a member ends a stream: the resume points first, and then an error that clients retry.
+    fn begin_end(&mut self, why: Status) {
+        if self.ending.is_none() {
+            self.ending = Some(why);
+            self.stream.report_resume_points();
         }
-        let has_advanced = denial.revision >= self.watches.begun.get(&denial.id)?.resumes_from;
-        let point = Delivery { answer: WatchResponse::Progress, ..denial };
-        if has_advanced && !self.is_needless(&point) { self.answer(point) } else { None }
+    }
+
+    /// What the client gets of a response of the hub.
+    ///
+    /// Many libraries take a cancellation for their own, and report no error. So the stream ends in place of a watch
+    /// that has lost its permit. On a new one, the watch either goes on or is refused with a reason. But an unknown
+    /// client may open none, and keeps the stream for as long as that has other watches.
+    fn for_client(&mut self, mut delivery: Delivery) -> Option<Delivery> {
+        let is_denial = delivery.answer.is_denial();
+        if delivery.answer.needs_login() || is_denial && self.resumes {
+            self.begin_end(access_changed());
+            if delivery.revision < self.watches.begun.get(&delivery.id)?.resumes_from {
+                return None;
+            }
+            delivery.answer = WatchResponse::Progress;
+        } else if is_denial && self.watches.begun.len() + self.watches.pending.len() == 1 {
+            self.begin_end(access_changed());
+        }
+        (!self.is_needless(&delivery)).then_some(delivery)
+    }
+
+    /// The stream's error. If it has none, its hub has ended because the member stops.
+    fn finish(&mut self) -> Status {
+        self.over = true;
+        self.ending.take().unwrap_or_else(|| refusal::status(Refusal::Stopped))
     }
 
     /// The response for tonic; `None` if it is sent in pieces.
@@ -327,9 +346,10 @@ impl WatchStream {
     }
 }
 
-/// Whether the hub has cancelled a watch for its permit. No other cancellation has a reason.
-fn is_denial(delivery: &Delivery) -> bool {
-    matches!(&delivery.answer, WatchResponse::Canceled { compacted: 0, reason } if !reason.is_empty())
+fn access_changed() -> Status {
+    Status::unavailable(format!(
+        "{CANNOT_SERVE} this stream: permission denied, since users or roles have changed"
+    ))
 }
 
 /// The responses for events in the history, each measured in turns before it begins.
@@ -433,47 +453,26 @@ impl Stream for WatchStream {
             }
         }
         if let Some(status) = self.stream_end.poll(cx) {
-            if !status.message().starts_with(CANNOT_SERVE) {
-                self.over = true;
-                return Poll::Ready(Some(Err(status)));
-            }
-            self.is_redirected = true;
-            self.stream.redirect(status.message());
+            self.begin_end(status);
         }
         let this = &mut *self;
         match this.stream.poll_outgoing(cx) {
-            Poll::Ready(Some(Outgoing::Whole(Delivery {
-                answer: WatchResponse::Refused { reason },
-                ..
-            }))) if reason.starts_with(CANNOT_SERVE) => {
-                this.over = true;
-                return Poll::Ready(Some(Err(Status::unavailable(reason))));
+            Poll::Ready(Some(Outgoing::Whole(delivery))) if hub::ends_resume_points(&delivery) => {
+                return Poll::Ready(Some(Err(this.finish())));
             }
-            Poll::Ready(Some(Outgoing::Whole(delivery)))
-                if this.resumes && is_denial(&delivery) =>
-            {
-                match this.ask_for_login(delivery) {
-                    Some(response) => return Poll::Ready(Some(Ok(response))),
+            Poll::Ready(Some(Outgoing::Whole(delivery))) => {
+                match this.for_client(delivery).map(|it| this.answer(it)) {
+                    Some(Some(response)) => return Poll::Ready(Some(Ok(response))),
+                    Some(None) => this.has_sent_large = true,
                     None => cx.waker().wake_by_ref(),
                 }
             }
-            Poll::Ready(Some(Outgoing::Whole(delivery))) if this.is_needless(&delivery) => {
-                cx.waker().wake_by_ref()
-            }
-            Poll::Ready(Some(Outgoing::Whole(delivery))) => match this.answer(delivery) {
-                Some(response) => return Poll::Ready(Some(Ok(response))),
-                None => this.has_sent_large = true,
-            },
             Poll::Ready(Some(Outgoing::Stored(stored))) => {
                 let stored = (stored, this.stream.states());
                 this.large.send(stored_responses(this.context.clone(), this.by.clone(), stored));
                 this.has_sent_large = true;
             }
-            // The member stops. Without an error the client would take the stream as complete.
-            Poll::Ready(None) => {
-                this.over = true;
-                return Poll::Ready(Some(Err(refusal::status(Refusal::Stopped))));
-            }
+            Poll::Ready(None) => return Poll::Ready(Some(Err(this.finish()))),
             Poll::Pending => this.sent.finish(&this.context.info.timing, &this.context.metrics),
         }
         this.encoded = None;

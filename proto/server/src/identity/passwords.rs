@@ -3,7 +3,7 @@
 //! One hash takes as much CPU time as thousands of requests, so none is computed on a thread that
 //! serves clients.
 
-use bcrypt::Version;
+use bcrypt::{HashParts, Version};
 use keel_core::Refusal;
 use keel_wire::messages::refusal;
 use std::time::Duration;
@@ -64,6 +64,20 @@ impl Passwords {
         let parts =
             self.run_on_thread(hash).await?.map_err(|error| Status::unknown(error.to_string()))?;
         Ok(parts.format_for_version(Version::TwoA))
+    }
+
+    /// The same, but an unchanged password keeps its hash, and with it the watches and tokens that depend on that.
+    /// Playbooks set every password on every run. A hash of less than today's cost is replaced.
+    pub(crate) async fn hash_unless_same(
+        &self,
+        password: String,
+        present: &[u8],
+    ) -> Result<String, Status> {
+        let text = String::from_utf8_lossy(present);
+        let is_same = password.len() <= PASSWORD_BYTES_MAX
+            && text.parse().is_ok_and(|it: HashParts| it.get_cost() >= self.cost)
+            && self.matches_hash(password.clone(), present).await?;
+        if is_same { Ok(text.into_owned()) } else { self.hash(password).await }
     }
 
     /// Whether a password belongs to a hash.
@@ -144,6 +158,18 @@ pub(crate) mod tests {
         assert_eq!(now(passwords.matches_hash("open".into(), hash.as_bytes())).ok(), Some(true));
         assert_eq!(now(passwords.matches_hash("shut".into(), hash.as_bytes())).ok(), Some(false));
         assert_eq!(now(passwords.matches_hash("open".into(), b"no hash")).ok(), Some(false));
+    }
+
+    #[test]
+    fn only_the_same_password_keeps_a_hash_that_is_strong_enough() {
+        let present = bcrypt::hash_with_salt("open", 5, [7; 16]).expect("a hash").to_string();
+        for (password, cost, is_kept) in
+            [("open", 4, true), ("open", 5, true), ("open", 6, false), ("shut", 5, false)]
+        {
+            let passwords = Passwords::new(cost, INLINE_THREADS);
+            let hash = now(passwords.hash_unless_same(password.into(), present.as_bytes()));
+            assert_eq!(hash.expect("a hash") == present, is_kept, "{password} at cost {cost}");
+        }
     }
 
     #[test]

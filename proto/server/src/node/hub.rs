@@ -17,6 +17,7 @@ use keel_core::limits::WATCH_STEP_MAX;
 use keel_core::output::Batch;
 use keel_core::watch::{
     Counts, Coverage, Delivery, Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit,
+    WatchResponse,
 };
 use keel_wire::messages::health::CANNOT_SERVE;
 use std::collections::BTreeMap;
@@ -188,11 +189,9 @@ impl HubStream {
         self.send_input(HubInput::Cancel { stream: self.id, id });
     }
 
-    /// Has the hub tell each watch where to resume. A refusal with this reason marks the end of that.
-    pub(crate) fn redirect(&self, reason: &str) {
-        assert!(reason.starts_with(CANNOT_SERVE), "the hub's runner knows it by its reason");
-        self.hub.advance();
-        self.refuse(reason.to_owned());
+    /// Has the hub tell each watch where to resume. A response [marks the end](ends_resume_points) of that.
+    pub(crate) fn report_resume_points(&self) {
+        self.refuse(CANNOT_SERVE.to_owned());
     }
 
     /// Requests a progress notification.
@@ -235,6 +234,10 @@ impl HubStream {
     fn send_input(&self, input: HubInput) {
         self.hub.call(HubCall::Input(input));
     }
+}
+
+pub(crate) fn ends_resume_points(delivery: &Delivery) -> bool {
+    matches!(&delivery.answer, WatchResponse::Refused { reason } if reason == CANNOT_SERVE)
 }
 
 impl Drop for HubStream {
@@ -330,9 +333,7 @@ impl HubRunner {
             HubCall::Input(input) => {
                 match (&input, &mut self.hub) {
                     (HubInput::Close { stream }, _) => drop(self.streams.remove(stream)),
-                    (HubInput::Refuse { stream, reason }, Some(hub))
-                        if reason.starts_with(CANNOT_SERVE) =>
-                    {
+                    (HubInput::Refuse { stream, reason }, Some(hub)) if reason == CANNOT_SERVE => {
                         hub.report_resume_points(*stream);
                     }
                     _ => {}
@@ -364,6 +365,14 @@ impl HubRunner {
         }
         self.update_route();
         self.hub.as_ref().and_then(Hub::deadline)
+    }
+
+    /// Tells all watches where to resume, and ends their streams.
+    pub(crate) fn finish(mut self) {
+        if let Some(hub) = &mut self.hub {
+            self.streams.keys().for_each(|stream| hub.report_resume_points(*stream));
+        }
+        self.settle();
     }
 
     fn update_route(&mut self) {
@@ -433,7 +442,6 @@ pub(crate) mod tests {
     use keel_core::auth::Tokens;
     use keel_core::command::{Keys, Put};
     use keel_core::mvcc::Store;
-    use keel_core::watch::WatchResponse;
     use keel_core::{Index, NodeId, Status, Term, View};
     use proptest::prelude::*;
     use std::task::Waker;

@@ -7,7 +7,7 @@ pub mod hub;
 mod latest;
 pub mod leader_call;
 pub mod pending;
-mod published_health;
+pub(crate) mod published_health;
 pub mod renewals;
 
 pub use client_write::ClientWrite;

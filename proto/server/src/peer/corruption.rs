@@ -180,7 +180,9 @@ pub(crate) async fn comparable_hash(
     if !contradicts(mine, &theirs) || mine.compacted >= mine.revision {
         return Some(theirs);
     }
-    let has_compacted = ask(0).await?.hash.compacted >= mine.revision;
+    // An older answer is that of a compaction at zero, and tells nothing.
+    let newest = ask(0).await.filter(|it| it.hash.compacted >= mine.compacted)?;
+    let has_compacted = newest.hash.compacted >= mine.revision;
     match (origin, has_compacted) {
         (HashOrigin::Request, false) => Some(theirs),
         // It may have compacted after its first response.

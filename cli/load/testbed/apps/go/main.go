@@ -17,8 +17,6 @@ import (
 	"google.golang.org/grpc"
 )
 
-const retryPause = 200 * time.Millisecond
-
 var (
 	ttl     = int64(must(strconv.Atoi(os.Getenv("TTL"))))
 	timeout = must(time.ParseDuration(os.Getenv("TIMEOUT") + "s"))
@@ -68,17 +66,15 @@ func (c client) open() {
 }
 
 func (c client) watch(revision int64) {
-	for ; ; time.Sleep(retryPause) {
-		for response := range c.Watch(c.Ctx(), "/ticks/now", clientv3.WithRev(revision)) {
-			if err := response.Err(); err != nil {
-				fmt.Println("error", c.name, "watch:", err)
-			}
-			for _, event := range response.Events {
-				fmt.Println("event", c.name, string(event.Kv.Value))
-				revision = event.Kv.ModRevision + 1
-			}
+	for response := range c.Watch(c.Ctx(), "/ticks/now", clientv3.WithRev(revision)) {
+		if err := response.Err(); err != nil {
+			fmt.Println("error", c.name, "watch:", err)
+		}
+		for _, event := range response.Events {
+			fmt.Println("event", c.name, string(event.Kv.Value))
 		}
 	}
+	fmt.Println("error", c.name, "the library has given up the watch")
 }
 
 func (c client) call(verb, id string, valueBytes int) {

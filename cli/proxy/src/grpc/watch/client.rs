@@ -142,11 +142,12 @@ impl WatchClient {
         let position = |it: &Watcher| {
             it.reached().or((it.start == header.revision + 1).then_some(header.revision))
         };
+        let known = live.clone().map(|it| it.start - 1).fold(self.newest.get(), i64::max);
         let reached: Option<Vec<_>> = live.map(|it| Some((position(it)?, it.id))).collect();
         let reached = reached.unwrap_or_default();
         match reached.iter().min() {
-            // One answer for all must not take any watcher back.
-            Some(&(lowest, _)) if lowest >= self.newest.get() => self.notify(ALL, lowest, header),
+            // One answer for all must not take any watcher back, nor to before its start.
+            Some(&(lowest, _)) if lowest >= known => self.notify(ALL, lowest, header),
             _ => reached.iter().for_each(|&(revision, id)| self.notify(id, revision, header)),
         }
     }

@@ -59,7 +59,7 @@ fn covers(exception: &str, command: &str) -> bool {
 /// All commands without subcommands, under their full names.
 pub fn leaves(command: &Command, path: &str) -> Vec<String> {
     let mut found = Vec::new();
-    for inner in command.get_subcommands() {
+    for inner in command.get_subcommands().filter(|it| !it.is_hide_set()) {
         let path = format!("{path} {}", inner.get_name()).trim_start().to_owned();
         let below = leaves(inner, &path);
         found.extend(if below.is_empty() { vec![path] } else { below });

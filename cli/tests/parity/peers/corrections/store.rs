@@ -4,10 +4,11 @@ use super::with_both;
 use crate::users::channel;
 use futures_util::future::join_all;
 use keel_testing::calls::{
-    ask, call_within, get, get_request, put, put_request, sized_put_request, txn_request,
+    ask, call_within, get, get_request, hash_kv, put, put_request, sized_put_request, txn_request,
 };
 use keel_testing::cluster::Cluster;
 use keel_testing::files;
+use keel_testing::server::Signal;
 use keel_testing::wait::{TIMEOUT, such_that, until};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::kv_client::KvClient;
@@ -134,5 +135,43 @@ fn the_log_names_the_flag_that_has_refused_a_request() {
             server.wait_for_log("--max-txn-ops").await;
         }
         assert_eq!(server.log().matches("--max-request-bytes").count(), it.either(1, 0));
+    });
+}
+
+#[test]
+fn the_hash_follows_the_data_after_a_compaction_at_zero() {
+    with_both(async |it| {
+        let server = it.start(&[]).await;
+        let addr = server.endpoint();
+        ask(addr, &pb::CompactionRequest { revision: 0, physical: true }).await;
+        put(addr, "key", "1").await;
+        let before = hash_kv(addr, 0).await.hash;
+        put(addr, "key", "2").await;
+        assert_eq!(hash_kv(addr, 0).await.hash != before, it.are_ours());
+    });
+}
+
+#[test]
+fn a_member_that_is_a_moment_behind_calls_no_committed_revision_future() {
+    with_both(async |it| {
+        let cluster = Cluster::start(it.dir.path(), &vec![it.etcd.clone(); 3], &[]).await;
+        let leader = cluster.leader().await;
+        let behind = &cluster.members[(leader + 1) % 3];
+        let client = KvClient::new(channel(behind.endpoint()));
+        let read = async |revision| {
+            let read = pb::RangeRequest { revision, serializable: true, ..get_request("key") };
+            client.clone().range(read).await
+        };
+        assert!(read(1000).await.is_err_and(|why| why.message().contains("future revision")));
+        it.race(async || {
+            behind.signal(Signal::STOP);
+            let revision = put(cluster.addr(leader), "key", "value").await;
+            let resume = async {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+                behind.signal(Signal::CONT);
+            };
+            tokio::join!(read(revision), resume).0.is_err()
+        })
+        .await;
     });
 }

@@ -3,6 +3,7 @@
 use super::with_both;
 use keel_testing::calls::{ask, put};
 use keel_testing::proxy::Proxy;
+use keel_testing::server::Signal;
 use keel_testing::wait::TIMEOUT;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::watch_client::WatchClient;
@@ -91,5 +92,25 @@ fn a_watch_from_the_next_revision_gets_an_answer_about_progress() {
         let mut stream = open(server.endpoint(), "test", requests).await;
         assert_eq!(next(&mut stream).await, (0, 1));
         assert_eq!(next(&mut stream).await, (it.either(-1, 1), 1));
+    });
+}
+
+#[test]
+fn a_stop_tells_a_quiet_watch_whose_start_is_compacted_where_to_resume() {
+    with_both(async |it| {
+        let server = it.start(&[]).await;
+        let addr = server.endpoint();
+        let mut old = open(addr, "test", vec![create(0, false)]).await;
+        assert_eq!(next(&mut old).await, (0, 1));
+        put(addr, "other", "1").await;
+        let revision = put(addr, "other", "2").await;
+        ask(addr, &pb::CompactionRequest { revision, physical: true }).await;
+        let mut new = open(addr, "test", vec![create(0, false)]).await;
+        assert_eq!(next(&mut new).await, (0, revision));
+        server.signal(Signal::TERM);
+        if it.are_ours() {
+            assert_eq!(next(&mut old).await, (0, revision));
+        }
+        assert!(old.message().await.is_err() && new.message().await.is_err());
     });
 }

@@ -4,15 +4,15 @@
 //! that was never sent.
 
 use super::attempts::{Attempt, Retries};
-use super::{ConnectionRedirects, RedirectMode, cannot_serve, is_go_client};
+use super::{ConnectionRedirects, RedirectMode, cannot_serve, is_go_client, is_grpc_channel};
 use crate::api::ServiceContext;
 use crate::deadline;
 use crate::rpcs::{self, Kind, Rpc};
 use http::{Extensions, HeaderMap, Response};
-use keel_transport::control::{ConnectionControl, Unprocessed};
+use keel_transport::control::Unprocessed;
 use keel_wire::messages::health::{FAILOVER_HEADER, NEVER_SENT};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, PoisonError};
+use std::sync::PoisonError;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
@@ -54,15 +54,16 @@ impl<'a> CallHead<'a> {
         }
     }
 
-    /// How a stream of Go's client is refused, so that gRPC itself repeats it. Nothing else repeats a
-    /// `RangeStream`. A watch would log in first, and with two endpoints always return to the same one.
+    /// How a call is refused so that gRPC itself repeats it. Go's client needs that for streams: nothing else repeats
+    /// a `RangeStream`, and a watch would log in first, and with two endpoints always return to the same one.
     /// `None` behind a proxy, which would turn this refusal into an error.
     pub(in crate::api) fn stream_refusal(self) -> Option<Unprocessed> {
-        let control = self.extensions.get::<Arc<ConnectionControl>>()?;
-        (self.rpc.kind != Kind::Unary
-            && is_go_client(self.headers)
-            && control.has_awaited_handshake())
-        .then_some(Unprocessed { drains_connection: self.rpc.kind == Kind::ServerStream })
+        let is_needed = match self.rpc.kind {
+            Kind::Unary => !super::fails_over(self.headers),
+            _ => is_go_client(self.headers),
+        };
+        (is_needed && is_grpc_channel(self.headers, self.extensions))
+            .then_some(Unprocessed { drains_connection: self.rpc.kind == Kind::ServerStream })
     }
 }
 
@@ -82,29 +83,40 @@ impl ServiceContext {
         let is_offered =
             call.headers.contains_key(FAILOVER_HEADER) && call.rpc.kind != Kind::BidiStream;
         let is_retried = is_offered || is_go && self.will_go_retry(call, message);
-        let looks_dead = self.redirection.disconnects()
-            && self.handle.is_unavailable()
-            && !(call.rpc.name == "LeaseKeepAlive" && self.may_renew_leases());
-        let refusal = match (is_retried, looks_dead) {
+        let is_forced = self.refuses_any_client()
+            && match self.looks_dead() {
+                true => !(call.rpc.name == "LeaseKeepAlive" && self.may_renew_leases()),
+                false => call.rpc.kind == Kind::Unary && !is_go,
+            };
+        let refusal = match (is_retried, is_forced) {
             (false, false) => return Ok(()),
-            _ if is_offered || is_go => Status::unavailable(NEVER_SENT),
+            _ if is_offered || is_go || call.stream_refusal().is_some() => {
+                Status::unavailable(NEVER_SENT)
+            }
             _ => cannot_serve(self.handle.health()),
         };
         self.metrics.redirected("call", 1);
         Err(refusal)
     }
 
+    /// Whether it also refuses the calls of clients that may not repeat them.
+    pub(in crate::api) fn refuses_any_client(&self) -> bool {
+        self.handle.is_unavailable() && (self.redirection.disconnects() || self.looks_dead())
+    }
+
     /// Records an attempt of Go's client, and returns whether the next one may reach another member.
     fn will_go_retry(&self, call: CallHead<'_>, message: &[u8]) -> bool {
         let Some(client) = call.extensions.get::<ConnectionRedirects>() else { return false };
         let (mut client, now) = (client.lock(), self.info.timing.now());
-        client.is_go = true;
+        client.is_go = is_grpc_channel(call.headers, call.extensions);
         let is_only_slow = !self.handle.is_unavailable();
         let retries = match call.rpc.kind {
             Kind::Unary if is_only_slow && now < client.stays_until => return false,
             Kind::Unary => Retries::Many,
             Kind::ServerStream if !is_only_slow && call.stream_refusal().is_some() => Retries::One,
-            Kind::BidiStream if call.rpc.service == rpcs::WATCH && !self.reaches_leader() => {
+            Kind::BidiStream
+                if client.is_go && call.rpc.service == rpcs::WATCH && !self.reaches_leader() =>
+            {
                 Retries::Many
             }
             _ => return false,

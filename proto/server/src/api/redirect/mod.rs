@@ -1,26 +1,32 @@
 //! Sends the clients of a sick member elsewhere, by ending their connections and streams.
 //!
-//! A member that is cut off cannot tell whether any other serves, nor whether a client has another endpoint. So by
-//! default it hurries only clients that [fail over](fails_over) unnoticed, and it accepts whoever comes back. A
+//! A member that is cut off cannot tell whether any other serves. So on silence alone, it does only what would be
+//! harmless if all were cut off: it hurries the clients that [resume](resumes_streams) unnoticed, and accepts whoever
+//! comes back. All others wait as with etcd, until the core has [grounds](MemberHealth::redirects_all) for more. A
 //! client that balances over all members comes back at once, which is why Go's also has its [`calls`] refused.
 
 mod attempts;
 mod calls;
+mod connections;
 
-use super::open_streams::{Eviction, LEADERLESS_CHECKS_MAX};
+use super::open_streams::{Eviction, EvictionScope, LEADERLESS_CHECKS_MAX};
 use super::{ServiceContext, Services};
+use crate::node::published_health::HealthCondition;
 use crate::rpcs::{self, Rpc};
 use attempts::RefusedCalls;
 pub(super) use calls::{CallHead, mark_refusal};
-use http::{HeaderMap, header};
-use keel_core::{HealthCause, Instant, MemberHealth, NodeId};
+pub(crate) use connections::ConnectionRedirects;
+use http::{Extensions, HeaderMap, header};
+use keel_core::{HealthCause, MemberHealth, NodeId};
 use keel_host::Time;
 use keel_transport::control::ConnectionControl;
 use keel_wire::messages::health::{CANNOT_SERVE, FAILOVER_HEADER};
-use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tonic::Status;
+
+/// Headers that proxies add.
+const FORWARDED: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-forwarded-proto"];
 
 /// The header with which etcd's own clients name their version.
 pub(super) const CLIENT_VERSION: &str = "client-api-version";
@@ -36,7 +42,7 @@ pub(crate) enum RedirectMode {
     Off,
     /// It invites them to leave.
     Redirect,
-    /// It looks dead, even to a client that has no other endpoint.
+    /// It also refuses the calls of clients that may not repeat them, and looks dead if a peer serves.
     Disconnect,
 }
 
@@ -62,161 +68,80 @@ impl Redirection {
         self.election * LEADERLESS_CHECKS_MAX
     }
 
-    /// For how long clients that would see an error are left alone.
-    fn grace(&self) -> Duration {
-        if self.disconnects() { Duration::ZERO } else { self.outage() }
+    /// When handshakes fail. Clients then back off for up to two minutes, so it takes a peer that serves them.
+    fn looks_dead(&self) -> HealthCondition {
+        match self.mode {
+            RedirectMode::Off => |_| false,
+            RedirectMode::Redirect => MemberHealth::is_out_of_room,
+            RedirectMode::Disconnect => is_outdone,
+        }
     }
 }
 
-/// What is known of a connection's client; an extension of its requests.
-#[derive(Clone, Debug)]
-pub(crate) struct ConnectionRedirects(Arc<Mutex<ConnectedClient>>);
-
-#[derive(Debug, Default)]
-struct ConnectedClient {
-    ip: Option<IpAddr>,
-    /// Whether Go's client has called while the member was sick.
-    is_go: bool,
-    does_maintenance: bool,
-    /// Until when a slow member takes all its calls.
-    stays_until: Instant,
-}
-
-impl ConnectionRedirects {
-    pub(crate) fn new(ip: Option<IpAddr>) -> ConnectionRedirects {
-        ConnectionRedirects(Arc::new(Mutex::new(ConnectedClient { ip, ..Default::default() })))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ConnectedClient> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+/// A starved member needs as long to refuse a call as to serve it, so only a failed handshake helps its clients.
+fn is_outdone(health: MemberHealth) -> bool {
+    health.is_peer_serving()
+        && (!health.is_serving() || health.cause == Some(HealthCause::CpuStarved))
 }
 
 impl Services {
-    /// Runs beside a client's connection, and returns if that has to be closed.
-    pub(crate) async fn supervise_connection(
-        &self,
-        client: &ConnectionRedirects,
-        control: &ConnectionControl,
-        clock: &impl Time,
-    ) {
-        match self.context.redirection.mode {
-            RedirectMode::Off => {}
-            RedirectMode::Redirect => self.drain_when_unavailable(client, control, clock).await,
-            RedirectMode::Disconnect => {
-                return self.disconnect_when_unavailable(client, control, clock).await;
-            }
-        }
-        std::future::pending().await
-    }
-
-    /// Has the client connect again, so that a balancer in between can choose another member.
-    async fn drain_when_unavailable(
-        &self,
-        client: &ConnectionRedirects,
-        control: &ConnectionControl,
-        clock: &impl Time,
-    ) {
-        let (ServiceContext { handle, redirection, metrics, .. }, opened) =
-            (&*self.context, clock.now());
-        loop {
-            handle.until_unavailable().await;
-            let since = clock.now();
-            while handle.is_unavailable() {
-                // The minimum age limits the rate of handshakes of a client that keeps coming back.
-                let is_due = match client.lock().is_go {
-                    true => clock.now().since(opened) >= redirection.election,
-                    false => clock.now().since(since) >= redirection.grace(),
-                };
-                if is_due {
-                    metrics.redirected("connection", 1);
-                    return control.drain();
-                }
-                clock.sleep(REVIEW_INTERVAL).await;
-            }
-        }
-    }
-
-    /// A gRPC channel avoids only an address whose handshake fails. Probes send their request without waiting
-    /// for it, and keel's `etcdctl` sends no settings before the server's, so both are still answered.
-    async fn disconnect_when_unavailable(
-        &self,
-        client: &ConnectionRedirects,
-        control: &ConnectionControl,
-        clock: &impl Time,
-    ) {
-        let ServiceContext { handle, metrics, .. } = &*self.context;
-        // A starved member needs as long to refuse a call as to serve it, so only this helps its clients.
-        let is_due =
-            |it: MemberHealth| !it.is_serving() || it.cause == Some(HealthCause::CpuStarved);
-        if handle.redirects_with(is_due) {
-            metrics.redirected("connection", 1);
-            control.withhold_handshake(true);
-            clock.sleep(REVIEW_INTERVAL).await;
-            if control.awaits_handshake() {
-                return;
-            }
-            control.withhold_handshake(false);
-            while !control.has_request() {
-                clock.sleep(REVIEW_INTERVAL).await;
-            }
-            control.drain();
-            return std::future::pending().await;
-        }
-        handle.until_redirects_with(is_due).await;
-        metrics.redirected("connection", 1);
-        control.drain();
-        // Closing releases the calls that wait, but it would also end keep-alives that still work.
-        loop {
-            clock.sleep(REVIEW_INTERVAL).await;
-            handle.until_unavailable().await;
-            if !self.context.may_renew_leases() && !client.lock().does_maintenance {
-                return;
-            }
-        }
-    }
-
-    /// Ends streams while the member cannot serve them. Those that come back are ended again, at growing
-    /// intervals: their clients may have had bad luck, or have no other endpoint.
+    /// Ends streams while the member cannot serve them.
     pub(crate) async fn redirect_streams(&self, clock: impl Time) {
-        let ServiceContext { handle, redirection, metrics, open_streams, .. } = &*self.context;
         loop {
-            handle.until_unavailable().await;
-            let since = clock.now();
-            while handle.is_unavailable() {
-                let (now, why) = (clock.now(), cannot_serve(handle.health()));
-                if redirection.mode != RedirectMode::Off {
-                    let eviction = Eviction {
-                        now,
-                        since,
-                        grace: redirection.grace(),
-                        timeout: redirection.election,
-                        may_renew: self.context.may_renew_leases(),
-                    };
-                    metrics.redirected("stream", open_streams.redirect(eviction, &why));
-                }
-                if handle.is_damaged() {
-                    open_streams.end_all(&why);
-                }
-                clock
-                    .sleep((now.since(since) / 8).min(redirection.election).max(REVIEW_INTERVAL))
-                    .await;
-            }
+            self.context.handle.until_unavailable().await;
+            self.context.evict_during_outage(&clock).await;
         }
     }
 }
 
 impl ServiceContext {
+    async fn evict_during_outage(&self, clock: &impl Time) {
+        let ServiceContext { handle, redirection, metrics, open_streams, .. } = self;
+        // All streams end once for a peer that serves, and once for a long outage. Either comes a round late, so
+        // that GOAWAY is ahead of it.
+        let (since, mut grounds, mut used_grounds) = (clock.now(), 0, 0);
+        while handle.is_unavailable() {
+            let (now, health) = (clock.now(), handle.health());
+            let scope = match redirection.mode {
+                _ if grounds > used_grounds || self.looks_dead() => EvictionScope::All,
+                RedirectMode::Disconnect => EvictionScope::ResumingAndRenewing,
+                RedirectMode::Off | RedirectMode::Redirect => EvictionScope::Resuming,
+            };
+            used_grounds = used_grounds.max(grounds);
+            grounds = u8::from(health.redirects_all()) + u8::from(health.is_outage_long());
+            if redirection.mode != RedirectMode::Off {
+                let (election, may_renew) = (redirection.election, self.may_renew_leases());
+                let eviction = Eviction { now, since, scope, election, may_renew };
+                metrics
+                    .redirected("stream", open_streams.redirect(eviction, &cannot_serve(health)));
+            }
+            if handle.is_damaged() {
+                open_streams.end_all(&cannot_serve(health));
+            }
+            clock
+                .sleep((now.since(since) / 8).min(redirection.election).max(REVIEW_INTERVAL))
+                .await;
+        }
+    }
+
+    fn looks_dead(&self) -> bool {
+        self.handle.redirects_with(self.redirection.looks_dead())
+    }
+
     pub(super) fn is_redirecting(&self) -> bool {
         self.handle.redirects() && self.redirection.mode != RedirectMode::Off
     }
 
-    /// Waits until the member sends its clients away because it cannot serve, and returns the reason.
+    /// Waits until the member sends all its clients away, and returns the reason.
     pub(super) async fn unavailability(&self) -> Status {
-        match self.redirection.mode {
-            RedirectMode::Off => std::future::pending().await,
-            _ => self.handle.until_unavailable().await,
-        }
+        let condition: HealthCondition = match self.redirection.mode {
+            RedirectMode::Off => |_| false,
+            RedirectMode::Redirect => {
+                |it| it.is_outage_long() || it.is_peer_serving() && !it.is_serving()
+            }
+            RedirectMode::Disconnect => |it| it.is_outage_long() || is_outdone(it),
+        };
+        self.handle.until_redirects_with(condition).await;
         cannot_serve(self.handle.health())
     }
 
@@ -243,7 +168,24 @@ impl ServiceContext {
     }
 }
 
-/// Whether a client repeats a refused call and resumes its streams, without an error for its caller.
+/// Whether a client is known to open an ended stream again, without an error for its caller. A proxy may answer
+/// that attempt with an error of its own, which is final.
+pub(super) fn resumes_streams(headers: &HeaderMap, extensions: &Extensions) -> bool {
+    headers.contains_key(FAILOVER_HEADER) && !is_forwarded(headers)
+        || is_go_client(headers) && is_grpc_channel(headers, extensions)
+}
+
+/// Whether the other end of the connection is a gRPC library, and no proxy.
+fn is_grpc_channel(headers: &HeaderMap, extensions: &Extensions) -> bool {
+    let control = extensions.get::<Arc<ConnectionControl>>();
+    control.is_some_and(|it| it.has_awaited_handshake()) && !is_forwarded(headers)
+}
+
+fn is_forwarded(headers: &HeaderMap) -> bool {
+    FORWARDED.into_iter().any(|name| headers.contains_key(name))
+}
+
+/// Whether the caller's library repeats a refused call, and logs in again for an ended stream.
 pub(super) fn fails_over(headers: &HeaderMap) -> bool {
     headers.contains_key(FAILOVER_HEADER) || is_go_client(headers)
 }

@@ -108,17 +108,19 @@ impl<R: ServerRuntime> Shard<R> {
         };
         let time = host.time().clone();
         let mut hub = new_hub_runner(&config.limits, self.seed, &handle, &services);
-        host.spawn(hub::run(
-            time.clone(),
-            host.timer(),
-            loop_budget::<R>(HUB_CALLS_PER_YIELD),
-            stop.clone(),
-            self.hub_calls,
-            move |now, call| {
-                hub.turn(now, call);
-                hub.settle()
-            },
-        ));
+        host.spawn({
+            let (time, timer, stop, calls) =
+                (time.clone(), host.timer(), stop.clone(), self.hub_calls);
+            async move {
+                let turn = |now, call| {
+                    hub.turn(now, call);
+                    hub.settle()
+                };
+                hub::run(time, timer, loop_budget::<R>(HUB_CALLS_PER_YIELD), stop, calls, turn)
+                    .await;
+                hub.finish();
+            }
+        });
         let services = services.on_shard(&host, config.shards);
         if let (0, Some(handover)) = (number, &self.handover) {
             handover.startup.set_services(&services);

@@ -118,7 +118,7 @@ impl PeerServerState {
         let bad = || RequestError::new(StatusCode::BAD_REQUEST, "error unmarshalling request");
         let body = collect(request, HASH_REQUEST_MAX).await.ok_or_else(bad)?;
         let revision = corruption::requested_revision(&body).ok_or_else(bad)?;
-        let hash = self.shared.hash_kv_at(revision).await.map_err(|status| {
+        let hash = self.shared.hash_kv_for_peer(revision).await.map_err(|status| {
             let text = status.message().trim_start_matches("etcdserver: ").to_owned();
             RequestError::new(StatusCode::BAD_REQUEST, text)
         })?;

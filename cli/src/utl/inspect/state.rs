@@ -1,7 +1,7 @@
 //! `inspect state`: a summary of the state.
 
 use super::{InspectFormat, Page, RevisionArgs};
-use crate::common::{Common, alarm_name};
+use crate::utl::common::{Common, alarm_name};
 use keel_core::state::Checkpoint;
 use keel_host::text::readable_json;
 use keel_tools::exit::ExitError;

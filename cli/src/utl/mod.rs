@@ -8,11 +8,13 @@
 
 mod archive;
 mod args;
+mod backup;
 mod common;
 mod database;
 mod directory;
 mod inspect;
 mod migrate;
+mod moved;
 mod new_member;
 #[cfg(unix)]
 mod owner;
@@ -26,15 +28,15 @@ mod to_etcd;
 #[cfg(test)]
 mod coverage;
 
+pub use args::Restore;
 use args::{Snapshot, UtlArgs, UtlCommand};
 use clap::CommandFactory;
 use common::Common;
-use keel_host::Logger;
-use keel_host::logger::{Level, LogFormat};
-use keel_runtime_tokio::clock::Clock;
+use database::StatusColumns;
+use keel_tools::command_line;
 use keel_tools::exit::ExitError;
-use keel_tools::{command_line, decryption};
 use keel_wire::messages::{API_VERSION, VERSION};
+pub use moved::MovedCommand;
 use std::process::ExitCode;
 
 /// The command tree with all flags.
@@ -42,12 +44,7 @@ fn tree() -> clap::Command {
     command_line::shaped(UtlArgs::command())
 }
 
-/// As in the server: a database is built from millions of small allocations.
-#[cfg(target_os = "linux")]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-fn main() -> ExitCode {
+pub fn main() -> ExitCode {
     if cfg!(target_feature = "crt-static") {
         keel_tools::name_service::use_built_in_sources();
     }
@@ -58,8 +55,6 @@ fn main() -> ExitCode {
 }
 
 fn work(args: UtlArgs) -> Result<(), ExitError> {
-    #[cfg(unix)]
-    keel_storage::disk::name_unreadable_files();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     // Windows ends processes by itself.
     #[cfg(unix)]
@@ -68,18 +63,11 @@ fn work(args: UtlArgs) -> Result<(), ExitError> {
 }
 
 async fn run(args: UtlArgs) -> Result<(), ExitError> {
-    let sink = Box::new(std::io::stderr());
-    let common = Common {
-        patience: args.timeout,
-        write_out: args.write_out,
-        logger: Logger::new(Level::Info, LogFormat::Console, Clock::machine(), vec![sink]),
-        identities: decryption::identities(&args.identity)?,
-        identity_files: args.identity,
-    };
+    let common = Common::new(args.timeout, args.write_out, args.identity)?;
     match args.command {
         UtlCommand::Archive { command } => archive::run(&common, command).await,
         UtlCommand::Snapshot { command: Snapshot::Status { words, wal_dir } } => {
-            database::status(&common, &words, wal_dir.as_deref()).await
+            database::status(&common, &words, wal_dir.as_deref(), StatusColumns::All).await
         }
         UtlCommand::Snapshot { command: Snapshot::Restore(restore) } => {
             restore::run(&common, *restore).await
@@ -91,6 +79,7 @@ async fn run(args: UtlArgs) -> Result<(), ExitError> {
             database::hashkv(&common, &words, rev, wal_dir.as_deref()).await
         }
         UtlCommand::Defrag { data_dir, .. } => database::defrag(&common, &data_dir),
+        UtlCommand::Backup(backup) => backup::run(&common, backup).await,
         UtlCommand::Migrate(migrate) => migrate::run(&common, migrate),
         UtlCommand::Inspect { command } => inspect::run(&common, command).await,
         UtlCommand::Version { .. } => {

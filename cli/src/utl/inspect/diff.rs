@@ -3,8 +3,8 @@
 use super::{
     InspectFormat, JsonList, LiveKeys, ONLY_SIMPLE, Page, StateArgs, base64, shown, state_at,
 };
-use crate::archive::{Millis, parse_time};
-use crate::common::Common;
+use crate::utl::archive::{Millis, parse_time};
+use crate::utl::common::Common;
 use bytes::Bytes;
 use clap::Args;
 use keel_core::Keys;

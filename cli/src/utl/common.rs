@@ -3,8 +3,11 @@
 use keel_core::archive::Timeline;
 use keel_core::command::AlarmKind;
 use keel_host::Logger;
+use keel_host::logger::{Level, LogFormat};
+use keel_runtime_tokio::clock::Clock;
 use keel_storage::encryption::Identities;
 use keel_tools::archive::catalog::{ArchiveArgs, Catalog};
+use keel_tools::decryption;
 use keel_tools::exit::ExitError;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,6 +25,19 @@ pub(super) struct Common {
 }
 
 impl Common {
+    pub(super) fn new(
+        patience: Duration,
+        write_out: String,
+        identity_files: Vec<PathBuf>,
+    ) -> Result<Common, ExitError> {
+        #[cfg(unix)]
+        keel_storage::disk::name_unreadable_files();
+        let sink = Box::new(std::io::stderr());
+        let logger = Logger::new(Level::Info, LogFormat::Console, Clock::machine(), vec![sink]);
+        let identities = decryption::identities(&identity_files)?;
+        Ok(Common { write_out, patience, logger, identity_files, identities })
+    }
+
     /// The archive of the only cluster at a URL, or of the one that is asked for by its id or a timeline.
     pub(super) async fn catalog(
         &self,

@@ -23,11 +23,20 @@ const SMALLEST: u64 = 8192;
 const PIECE: usize = 1024 * 1024;
 /// Versions hashed between two updates of the progress bar.
 const STEP: usize = 4096;
+const STATUS_HEADS: [&str; 5] = ["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StatusColumns {
+    All,
+    /// As in etcd 3.5.
+    WithoutVersion,
+}
 
 pub(super) async fn status(
     common: &Common,
     words: &[String],
     logs: Option<&str>,
+    columns: StatusColumns,
 ) -> Result<(), ExitError> {
     let [from] = words else {
         return Err(ExitError::arguments("snapshot status requires exactly one argument"));
@@ -52,31 +61,33 @@ pub(super) async fn status(
     let summary = SummaryBuilder::new(buckets).finish(size, |bytes| bar.inc(bytes as u64));
     bar.finish_and_clear();
     let summary = summary?;
-    let report = Report {
-        heads: &["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"],
+    let mut report = Report {
+        heads: &STATUS_HEADS[..4],
         row: vec![
             format!("{:x}", summary.hash),
             summary.revision.to_string(),
             summary.keys.to_string(),
             human(i64::try_from(summary.size).unwrap_or(i64::MAX)),
-            summary.version.clone(),
         ],
         fields: vec![
             ("Hash", summary.hash.to_string()),
             ("Revision", summary.revision.to_string()),
             ("Keys", summary.keys.to_string()),
             ("Size", summary.size.to_string()),
-            ("Version", summary.version.clone()),
         ],
         json: format!(
-            r#"{{"hash":{},"revision":{},"totalKey":{},"totalSize":{},"version":{}}}"#,
-            summary.hash,
-            summary.revision,
-            summary.keys,
-            summary.size,
-            serde_json::Value::from(summary.version.as_str())
+            r#"{{"hash":{},"revision":{},"totalKey":{},"totalSize":{}"#,
+            summary.hash, summary.revision, summary.keys, summary.size,
         ),
     };
+    if columns == StatusColumns::All {
+        report.heads = &STATUS_HEADS;
+        report.json +=
+            &format!(r#","version":{}"#, serde_json::Value::from(summary.version.as_str()));
+        report.row.push(summary.version.clone());
+        report.fields.push(("Version", summary.version));
+    }
+    report.json.push('}');
     report.print(format)
 }
 

@@ -1,8 +1,8 @@
 //! `inspect history`: all stored versions of a key, or of the keys with a prefix.
 
 use super::{InspectFormat, JsonList, ONLY_SIMPLE, Page, StateArgs, base64, shown};
-use crate::archive::{Millis, Walk, WalkStep, parse_time, shown_user};
-use crate::common::Common;
+use crate::utl::archive::{Millis, Walk, WalkStep, parse_time, shown_user};
+use crate::utl::common::Common;
 use clap::Args;
 use keel_core::LeaseId;
 use keel_core::archive::Timeline;

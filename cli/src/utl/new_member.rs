@@ -50,6 +50,23 @@ pub(super) struct NewMemberArgs {
     mark_compacted: bool,
 }
 
+impl NewMemberArgs {
+    /// The only member of a cluster, with ids that no other copy has.
+    pub(super) fn of_copy(data_dir: String, wal_dir: String) -> NewMemberArgs {
+        let (name, url) = ("default", "http://localhost:2380");
+        NewMemberArgs {
+            data_dir,
+            wal_dir,
+            initial_cluster: format!("{name}={url}"),
+            initial_cluster_token: jiff::Timestamp::now().to_string(),
+            initial_advertise_peer_urls: url.to_owned(),
+            name: name.to_owned(),
+            bump_revision: 0,
+            mark_compacted: false,
+        }
+    }
+}
+
 /// A member to be created.
 pub(super) struct NewMember {
     pub(super) data_dir: PathBuf,

@@ -1,9 +1,9 @@
 //! `inspect verify`: reads and checks everything.
 
 use super::{InspectFormat, Page, RevisionArgs};
-use crate::common::Common;
-use crate::directory::{MemberData, describe};
-use crate::source::{Source, contents};
+use crate::utl::common::Common;
+use crate::utl::directory::{MemberData, describe};
+use crate::utl::source::{Source, contents};
 use keel_core::state::Checkpoint;
 use keel_host::reader::compare_database;
 use keel_storage::offline::StoppedDataDir;

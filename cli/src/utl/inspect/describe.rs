@@ -88,7 +88,7 @@ fn command(command: &Command) -> EntryDescription {
                 AlarmAction::Activate => "activate",
                 AlarmAction::Deactivate => "deactivate",
             };
-            let kind = kind.map_or("all", crate::common::alarm_name);
+            let kind = kind.map_or("all", crate::utl::common::alarm_name);
             let json = json!({ "action": action, "member": member.to_string(), "alarm": kind });
             described("alarm", format!("{action} {kind} of {member}"), json)
         }

@@ -1,6 +1,7 @@
 //! The command line of etcdutl. Values that etcd checks only after parsing are strings here.
 
 use super::archive::ArchiveCommand;
+use super::backup::BackupArgs;
 use super::inspect::Inspect;
 use super::new_member::NewMemberArgs;
 use clap::{Args as ClapArgs, Parser, Subcommand};
@@ -33,6 +34,9 @@ pub(super) enum UtlCommand {
         #[command(subcommand)]
         command: ArchiveCommand,
     },
+    /// Copies the data of a stopped member, for a start with --force-new-cluster; as in etcd 3.5
+    #[command(hide = true)]
+    Backup(BackupArgs),
     /// Defragments the storage of a stopped member
     Defrag {
         /// Data directory of the member; required
@@ -111,7 +115,7 @@ pub(super) struct Salvage {
 
 /// Arguments of `snapshot restore`.
 #[derive(Debug, ClapArgs)]
-pub(super) struct Restore {
+pub struct Restore {
     /// Snapshot file, - for standard input, or a URL such as s3://BUCKET/PATH
     pub(super) words: Vec<String>,
     #[command(flatten)]

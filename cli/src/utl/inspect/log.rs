@@ -1,8 +1,8 @@
 //! `inspect log`: the entries that a log still holds.
 
 use super::{InspectFormat, JsonList, ONLY_SIMPLE, Page, RevisionArgs, describe, shown};
-use crate::common::Common;
-use crate::source::LogEntries;
+use crate::utl::common::Common;
+use crate::utl::source::LogEntries;
 use clap::Args;
 use keel_core::RawEntry;
 use keel_tools::exit::ExitError;

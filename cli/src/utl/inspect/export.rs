@@ -5,9 +5,9 @@
 //! snapshot on.
 
 use super::{InspectFormat, Page, RevisionArgs};
-use crate::common::Common;
-use crate::source::LogEntries;
-use crate::to_etcd::{LogFiles, put};
+use crate::utl::common::Common;
+use crate::utl::source::LogEntries;
+use crate::utl::to_etcd::{LogFiles, put};
 use clap::Args;
 use keel_core::raft::Configuration;
 use keel_core::state::Checkpoint;

@@ -1,7 +1,7 @@
 //! `inspect keys`: which keys take up the space.
 
 use super::{InspectFormat, LiveKeys, StateArgs};
-use crate::common::Common;
+use crate::utl::common::Common;
 use bytes::Bytes;
 use clap::Args;
 use keel_core::Keys;

@@ -60,7 +60,7 @@ fn spawn_check(common: &Common, snapshot: Bytes, hash: Bytes) -> JoinHandle<Resu
 }
 
 /// The state in a snapshot.
-async fn state(
+pub(super) async fn state(
     member: &NewMember,
     dir: &mut NewDataDir,
     snapshot: &[u8],
