@@ -5,10 +5,12 @@ use keel_core::rng::Rng;
 use keel_testing::calls::{ask, sized_put_request};
 use keel_testing::disks::small_disk;
 use keel_testing::files::{self, temp_dir};
+use keel_testing::open_calls::channel;
 use keel_testing::server::{Server, Signal};
 use keel_testing::tool::Tool;
 use keel_testing::{assert_contains, block_on, commit_methods, in_parallel, runtimes};
 use keel_wire::messages::pb::etcdserverpb as pb;
+use pb::maintenance_client::MaintenanceClient;
 
 async fn start_unhealthy(server: &mut Server) {
     server.respawn().wait_for_page("/health", "the disk is full").await;
@@ -109,5 +111,25 @@ fn a_checkpoint_for_a_full_share_gives_way_to_writes_and_is_taken_again() {
         server.wait_for_log("the archive gives up a checkpoint").await;
         mount.ok("-o remount,size=1g");
         server.wait_for_log("archived a checkpoint").await;
+    });
+}
+
+#[test]
+fn a_stalled_download_gives_way_to_writes_and_says_so() {
+    with_half_full_disk(async |server| {
+        server.restart().await;
+        let mut client = MaintenanceClient::new(channel(server.endpoint()).await);
+        let mut download =
+            client.snapshot(pb::SnapshotRequest {}).await.expect("it begins").into_inner();
+        put_all(server, random_keys(1, 2 * KEYS)).await;
+        server.wait_for_log("ended unfinished snapshots").await;
+        let end = loop {
+            match download.message().await {
+                Ok(piece) => assert!(piece.is_some(), "a part must not pass for the whole"),
+                Err(end) => break end,
+            }
+        };
+        assert_contains(end.message(), "writes needed the disk space");
+        server.unhurried_ctl().ok("snapshot save s.db");
     });
 }

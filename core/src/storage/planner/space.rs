@@ -246,6 +246,12 @@ impl Planner {
         self.space.unlinked() > 0 && (has_waited || self.is_disk_full)
     }
 
+    /// The size of those files.
+    #[must_use]
+    pub fn unlinked_bytes(&self) -> u64 {
+        self.space.unlinked()
+    }
+
     /// Gives up what the next start does not need, since etcd may take over the disk. The driver repeats this
     /// until no plan follows.
     pub fn vacate(&mut self) {

@@ -1,6 +1,7 @@
 //! The service `Maintenance`.
 
 use super::{ServiceContext, VERSION, downgrade};
+use crate::admission::{Account, KeptReader};
 use crate::telemetry::audit::CallRecord;
 use crate::telemetry::health;
 use bytes::Bytes;
@@ -166,8 +167,10 @@ impl pb::MaintenanceService for ServiceContext {
         let reading = (account.reserve_view(store_bytes).await, self.metrics.long_read());
         let state = self.export().await?;
         check_names(&state.auth).map_err(Status::failed_precondition)?;
-        let mut survey: Survey = survey(Contents::of(&state));
-        while !survey.step(SURVEY_STEP) {
+        // Writes may need the room of this state before the download has begun.
+        let (mut survey, turn): (Survey, _) =
+            (survey(Contents::of(&state)), account.keep_reader(()));
+        while !turn.read(|()| survey.step(SURVEY_STEP))? {
             yield_now().await;
         }
         let (info, metrics) = (Arc::clone(&self.info), self.metrics.clone());
@@ -176,7 +179,7 @@ impl pb::MaintenanceService for ServiceContext {
             metrics.snapshot_sent(info.timing.since(begun));
         });
         let version = stated_version(&state.cluster).unwrap_or_default();
-        Ok(Response::new(SnapshotStream::new(survey.finish(), version, sent)))
+        Ok(Response::new(SnapshotStream::new(&account, survey.finish(), version, sent)))
     }
 
     async fn move_leader(
@@ -261,7 +264,7 @@ fn alarm_type(kind: AlarmKind) -> pb::AlarmType {
 
 /// The stream of `Snapshot`: a database in pieces, and then its hash.
 pub(crate) struct SnapshotStream {
-    export: Export,
+    export: KeptReader<Export>,
     /// The version of the storage schema that the database states.
     version: &'static str,
     trailer: Option<Trailer>,
@@ -273,10 +276,15 @@ pub(crate) struct SnapshotStream {
 }
 
 impl SnapshotStream {
-    fn new(export: Export, version: &'static str, sent: Box<dyn Fn() + Send>) -> SnapshotStream {
+    fn new(
+        account: &Account,
+        export: Export,
+        version: &'static str,
+        sent: Box<dyn Fn() + Send>,
+    ) -> SnapshotStream {
         let remaining = export.total_len();
         SnapshotStream {
-            export,
+            export: account.keep_reader(export),
             version,
             trailer: Some(Trailer::new()),
             piece: None,
@@ -287,7 +295,7 @@ impl SnapshotStream {
 
     /// Does a bounded piece of work. Returns a message once it is complete, and `None` after the
     /// last.
-    fn step(&mut self) -> Poll<Option<Result<Bytes, DamagedChunk>>> {
+    fn step(&mut self) -> Poll<Option<Result<Bytes, Status>>> {
         match &mut self.piece {
             Some((piece, summed)) if *summed < piece.len() => {
                 let end = piece.len().min(*summed + SUM_STEP);
@@ -301,7 +309,11 @@ impl SnapshotStream {
                 self.remaining -= piece.len() as u64;
                 Poll::Ready(Some(Ok(piece)))
             }
-            None => match self.export.try_next_piece(SNAPSHOT_PIECE)? {
+            None => match self
+                .export
+                .read(|it| it.try_next_piece(SNAPSHOT_PIECE))?
+                .map_err(data_loss)?
+            {
                 Some(piece) => {
                     self.piece = Some((piece, 0));
                     Poll::Pending
@@ -329,7 +341,7 @@ impl tokio_stream::Stream for SnapshotStream {
             let (remaining_bytes, version) = (self.remaining, self.version.to_owned());
             let response =
                 |blob| pb::SnapshotResponse { header: None, remaining_bytes, blob, version };
-            Some(blob?.map(response).map_err(data_loss))
+            Some(blob?.map(response))
         })
     }
 }

@@ -68,6 +68,8 @@ pub struct PublishedState {
     /// In rollback mode: the storage version that etcd's database states.
     database_version: Mutex<Option<&'static str>>,
     pub(crate) health: PublishedHealth,
+    /// Gets a permit when writes need the disk space that old views hold.
+    pub(crate) room_demand: tokio::sync::Semaphore,
     /// Which peers take extensions. The peer port writes it, since `PeerInput` cannot grow.
     extension_takers: Mutex<BTreeMap<NodeId, bool>>,
     /// The newest format of the archive that each peer reads. The peer port writes it, too.
@@ -93,6 +95,7 @@ impl PublishedState {
             last_entry: Mutex::default(),
             database_version: Mutex::default(),
             health: PublishedHealth::default(),
+            room_demand: tokio::sync::Semaphore::new(0),
             extension_takers: Mutex::default(),
             archive_formats: Mutex::default(),
             tokens,
@@ -241,6 +244,10 @@ impl Handle {
 
     pub(crate) async fn until_redirects_with(&self, condition: HealthCondition) {
         let _closed = self.shared.health.redirection(condition).await;
+    }
+
+    pub(crate) async fn until_room_is_demanded(&self) {
+        self.shared.room_demand.acquire().await.expect("it is never closed").forget();
     }
 
     /// The peer that takes requests for the leader, while they cannot go directly.

@@ -33,7 +33,7 @@ pub use slots::Slot;
 pub(crate) use slots::Slots;
 pub use stall::StallTimer;
 pub use supervisor::{ProcessUsage, Supervisor};
-pub use views::KeptView;
+pub use views::{KeptReader, KeptView};
 
 use caps::MeasuredCap;
 use held_back::HeldBackClients;
@@ -168,6 +168,12 @@ impl Admission {
         }
     }
 
+    /// Ends all unfinished responses that read from a view. Returns the number of those views.
+    #[doc(hidden)]
+    pub fn release_views(&self) -> usize {
+        self.member.as_ref().map_or(0, |member| member.views.release_all())
+    }
+
     /// The bytes in transit, and the budget.
     pub fn memory(&self) -> (usize, usize) {
         self.member
@@ -201,6 +207,15 @@ impl Account {
         match &self.0 {
             Some(account) => account.member.views.keep(view),
             None => KeptView::alone(view),
+        }
+    }
+
+    /// The same for a reader that has a view of its own.
+    #[doc(hidden)]
+    pub fn keep_reader<T: Send + 'static>(&self, reader: T) -> KeptReader<T> {
+        match &self.0 {
+            Some(account) => account.member.views.keep_reader(reader),
+            None => KeptReader::alone(reader),
         }
     }
 

@@ -3,6 +3,8 @@
 //! A view keeps the changes that were only in the heap at its time, and its version of the index. With a view for
 //! each response, clients that do not read could keep all that was ever written. So the responses between two
 //! compactions share the newest of their views, and only a few such generations are kept.
+//!
+//! A view also keeps removed files on the disk, so all of them give way when writes need that room.
 
 use super::lock;
 use keel_core::mvcc::KvView;
@@ -13,9 +15,40 @@ use tonic::Status;
 /// The most generations with unfinished responses. One more ends those of the oldest.
 const GENERATIONS_MAX: usize = 4;
 
-/// The generations of a member, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct KeptViews(Mutex<VecDeque<Weak<Mutex<Option<KvView>>>>>);
+pub(super) struct KeptViews {
+    /// Oldest first.
+    generations: Mutex<VecDeque<Weak<Mutex<Option<KvView>>>>>,
+    /// Readers that cannot share their view, such as the download of a snapshot.
+    readers: Mutex<Vec<Weak<dyn Releasable>>>,
+}
+
+trait Releasable: Send + Sync {
+    /// Returns whether it still held anything.
+    fn release(&self) -> bool;
+}
+
+impl<T: Send> Releasable for Mutex<Option<T>> {
+    fn release(&self) -> bool {
+        lock(self).take().is_some()
+    }
+}
+
+/// Something that reads from a view of its own, until writes need the room.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct KeptReader<T>(Arc<Mutex<Option<T>>>);
+
+impl<T> KeptReader<T> {
+    pub(super) fn alone(reader: T) -> KeptReader<T> {
+        KeptReader(Arc::new(Mutex::new(Some(reader))))
+    }
+
+    pub fn read<R>(&self, read: impl FnOnce(&mut T) -> R) -> Result<R, Status> {
+        let why = "etcdserver: writes needed the disk space that this download held; try again, and enlarge the disk";
+        lock(&self.0).as_mut().map(read).ok_or_else(|| Status::resource_exhausted(why))
+    }
+}
 
 /// A view, or a later one of its generation.
 #[derive(Clone, Debug)]
@@ -23,7 +56,7 @@ pub struct KeptView(Arc<Mutex<Option<KvView>>>);
 
 impl KeptViews {
     pub(super) fn keep(&self, view: KvView) -> KeptView {
-        let mut generations = lock(&self.0);
+        let mut generations = lock(&self.generations);
         generations.retain(|generation| generation.strong_count() > 0);
         for kept in generations.iter().filter_map(Weak::upgrade).map(KeptView) {
             if kept.join(&view) {
@@ -38,6 +71,28 @@ impl KeptViews {
         let kept = KeptView::alone(view);
         generations.push_back(Arc::downgrade(&kept.0));
         kept
+    }
+
+    pub(super) fn keep_reader<T: Send + 'static>(&self, reader: T) -> KeptReader<T> {
+        let (kept, mut readers) = (KeptReader::alone(reader), lock(&self.readers));
+        readers.retain(|reader| reader.strong_count() > 0);
+        readers.push(Arc::<Mutex<Option<T>>>::downgrade(&kept.0));
+        kept
+    }
+
+    /// Returns how many views there were.
+    pub(super) fn release_all(&self) -> usize {
+        let generations = lock(&self.generations)
+            .drain(..)
+            .filter_map(|it| it.upgrade())
+            .filter(|it| it.release())
+            .count();
+        generations
+            + lock(&self.readers)
+                .drain(..)
+                .filter_map(|it| it.upgrade())
+                .filter(|it| it.release())
+                .count()
     }
 }
 
@@ -61,7 +116,7 @@ impl KeptView {
     /// The view for the next piece of a response.
     pub fn get(&self) -> Result<KvView, Status> {
         // Not `Unavailable`: clients would send the request again, and it may be a write.
-        let why = "the request was executed, but the unread rest of its response is compacted";
+        let why = "the request was executed, but the unread rest of its response is compacted, or writes needed its disk space";
         lock(&self.0).clone().ok_or_else(|| Status::resource_exhausted(why))
     }
 }
@@ -87,6 +142,16 @@ mod tests {
         let [second, third, fourth] = [(); 3].map(|()| put(&mut store));
         let kept = [third, fourth, second, put(&mut Store::new())].map(|view| views.keep(view));
         assert_eq!(kept.each_ref().map(revision), [4, 4, 4, 2].map(Some));
+    }
+
+    #[test]
+    fn lists_and_downloads_give_way_together_and_later_ones_are_served() {
+        let (views, mut store) = (KeptViews::default(), Store::new());
+        let (list, download) = (views.keep(put(&mut store)), views.keep_reader(put(&mut store)));
+        drop(views.keep_reader(store.view()));
+        assert_eq!(views.release_all(), 2);
+        assert!(list.get().is_err() && download.read(|_| ()).is_err());
+        assert_eq!(revision(&views.keep(store.view())), Some(3));
     }
 
     #[test]

@@ -44,6 +44,8 @@ pub(in crate::member) struct MemberFiles<H> {
     bulk: Instant,
     /// What is shared with the archive, if there is one, and how much of the log that may keep.
     archive: Option<(ArchiveTurn, u64)>,
+    /// The size of the removed files for which clients have had to give up their views.
+    demanded_bytes: u64,
     scrubber: Scrubber,
     spill: PendingSpill,
 }
@@ -84,6 +86,7 @@ impl<H: Host> MemberFiles<H> {
             group_commit: GroupCommit::default(),
             bulk: now,
             archive,
+            demanded_bytes: 0,
             scrubber,
             spill: PendingSpill::default(),
         }
@@ -152,7 +155,12 @@ impl<H: Host> MemberFiles<H> {
     }
 
     /// Measures the free space, if that is due. Returns what the node should know of it.
-    pub(super) fn review_space(&mut self, now: Instant, node: &Node) -> Vec<Input> {
+    pub(super) fn review_space(
+        &mut self,
+        now: Instant,
+        node: &Node,
+        publisher: &StatePublisher,
+    ) -> Vec<Input> {
         if now < self.planner.space_review_due() {
             return Vec::new();
         }
@@ -161,8 +169,14 @@ impl<H: Host> MemberFiles<H> {
         if self.planner.is_disk_short() {
             self.disk.reclaim();
         }
+        let needs_room = self.planner.needs_views_released(now);
         if let Some((turn, _)) = &self.archive {
-            turn.demand_room(self.planner.needs_views_released(now));
+            turn.demand_room(needs_room);
+        }
+        // Views that begin later hold none of these files, so a backup can still leave a full disk.
+        let held = if needs_room { self.planner.unlinked_bytes() } else { 0 };
+        if std::mem::replace(&mut self.demanded_bytes, held) < held {
+            publisher.demand_room();
         }
         inputs
     }

@@ -57,6 +57,10 @@ impl StatePublisher {
         self.shared.set_listed();
     }
 
+    pub(super) fn demand_room(&self) {
+        self.shared.room_demand.add_permits(1);
+    }
+
     pub(super) fn is_learner(&self) -> bool {
         self.shared.is_learner()
     }

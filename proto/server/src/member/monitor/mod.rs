@@ -9,5 +9,6 @@ mod heartbeats;
 pub mod lifecycle_log;
 pub(super) mod memory_limit;
 pub(super) mod notes;
+pub(super) mod old_views;
 pub(super) mod quota_warning;
 pub(super) mod slow_log;
