@@ -12,7 +12,7 @@ pub(crate) struct CompactionGain {
     /// The next change to measure.
     next: Revision,
     /// The bytes of the tombstones in the last measured revision, which only a later compaction removes.
-    tombstones: i64,
+    pub(crate) tombstones: i64,
     /// The oldest revision at which a compaction frees all of `bytes`.
     pub(crate) revision: i64,
     pub(crate) bytes: i64,

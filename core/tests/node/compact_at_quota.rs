@@ -61,6 +61,21 @@ fn live_data_raises_the_alarm_and_a_deletion_is_enough_to_clear_it() {
     world.ask(put("again", 1000)).expect("the alarm is disarmed");
 }
 
+#[test]
+fn the_tombstones_of_an_emptied_store_keep_no_write_out() {
+    let mut world = start(true);
+    let refusal = (0..1000).find_map(|nth| world.ask(put(format!("{nth:500}"), 1)).err());
+    assert_eq!(refusal, Some(Refusal::NoSpace));
+    world
+        .ask(Command::Delete(Delete { keys: Keys::All, prev_kv: false }))
+        .expect("deletions go on");
+    world.pass(SECOND * 10);
+    assert!(used_percent(&world) > 90, "only a later revision lets them go");
+    world.ask(put("again", 50_000)).expect("the alarm is disarmed");
+    world.pass(SECOND);
+    assert!(used_percent(&world) < 50 && world.node.view().alarms.is_empty());
+}
+
 /// etcd applies the writes that find the store full, and tells their clients that they have failed.
 #[test]
 fn a_write_that_is_refused_for_space_has_no_effect() {

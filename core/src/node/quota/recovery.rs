@@ -69,7 +69,8 @@ impl Quota {
 
     pub(crate) fn report(&self, raft: &Raft, state: &StateMachine) -> QuotaReport {
         let QuotaRecovery { raiser, refused_bytes, .. } = self.recovery;
-        let (used, quota) = (state.store().database_usage().in_use, self.bytes);
+        let freeable = self.trimmer.as_ref().map_or(0, |it| it.awaiting_write(state.store()));
+        let (used, quota) = (state.store().database_usage().in_use - freeable, self.bytes);
         // The writes in flight may have filled the store beyond its quota.
         let in_flight = i64::try_from(PROPOSED_BYTES * raft.member_count()).unwrap_or(i64::MAX);
         QuotaReport {

@@ -41,6 +41,12 @@ impl HistoryTrimmer {
         self.live.saturating_add(cost) < self.quota && -self.room(store) < lead_max
     }
 
+    /// The bytes of the newest revision's tombstones. No compaction frees them before the next write, so they must
+    /// not keep that write out.
+    pub(super) fn awaiting_write(&self, store: &Store) -> i64 {
+        if self.gain.is_complete(store) { self.gain.tombstones } else { 0 }
+    }
+
     pub(super) fn is_near_quota(&self, store: &Store) -> bool {
         self.room(store) <= self.quota / 10
     }
@@ -81,7 +87,7 @@ impl HistoryTrimmer {
             self.live = 0;
             true
         } else if self.gain.is_complete(store) {
-            self.live = store.database_usage().in_use - self.gain.bytes;
+            self.live = store.database_usage().in_use - self.gain.bytes - self.gain.tombstones;
             // All of the history has to go. That waits until it doubles the room, or each write would cause it.
             self.gain.bytes >= room || is_stopped
         } else {
