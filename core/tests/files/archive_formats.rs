@@ -198,16 +198,29 @@ fn handovers_at_any_step_cost_no_checkpoint() {
 }
 
 #[test]
-fn no_writer_falls_back_on_the_original_of_a_lost_duplicate() {
-    for handovers in 1..=2 {
+fn the_original_of_a_lost_or_cut_duplicate_stays_and_gets_another() {
+    for (handovers, is_cut) in [(1, false), (2, false), (1, true)] {
         let mut cluster = Rollout::upgraded(SHRINKS);
         for _ in 0..handovers {
             cluster.hand_over(SHRINKS);
             assert_eq!(cluster.write_for(10), []);
         }
-        let (_, duplicate) = cluster.runs_at(20).remove(1);
+        let [original, duplicate] = [0, 1].map(|nth| cluster.runs_at(20).remove(nth).1);
+        let before = cluster.store.objects.clone();
         cluster.store.objects.remove(&duplicate);
-        cluster.assert_mended_from_the_log();
+        cluster
+            .store
+            .objects
+            .extend(is_cut.then(|| (duplicate.clone(), before[&duplicate].slice(..1))));
+        cluster.write_for(200);
+        for name in [original, duplicate] {
+            assert_eq!(
+                cluster.store.objects.get(&name),
+                before.get(&name),
+                "{name}, cut: {is_cut}"
+            );
+        }
+        assert_eq!(cluster.checkpoints(), [2]);
     }
 }
 

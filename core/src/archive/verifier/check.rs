@@ -348,8 +348,11 @@ impl TimelineCheck {
         // A run that goes may also hold entries before the checkpoint.
         let first = cut.iter().map(|run| run.first).fold(gap.first, Index::min);
         let folder = self.line.log_folder(self.cluster);
+        // An original is not known to be whole, but neither to be cut, and only it has the leader's times.
+        let (originals, cut): (Vec<_>, Vec<_>) =
+            cut.into_iter().partition(|run| ledger.is_superseded(run));
         let names = cut.iter().map(|run| format!("{folder}{run}")).collect();
         let others = whole.into_iter().filter(|run| run.last >= first && run.first <= gap.last);
-        Some(Loss::Entries(EntryGap { first, ..gap }, names, others.collect()))
+        Some(Loss::Entries(EntryGap { first, ..gap }, names, others.chain(originals).collect()))
     }
 }

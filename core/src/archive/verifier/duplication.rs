@@ -20,13 +20,17 @@ fn is_duplicate(run: &RunName, of: &RunName) -> bool {
     (run.first, run.last, run.mark) == (of.first, of.last, of.mark) && run > of
 }
 
-/// Records which of the listed runs are new to this writer and have a duplicate.
+/// Records which of the listed runs are new to this writer and have a duplicate. One that has lost its duplicate is
+/// of unknown size again, and so gets another.
 pub(super) fn supersede_originals(runs: &[(RunName, u64)], ledger: &mut RunLedger) {
     let mut sorted = Vec::from_iter(runs);
     sorted.sort_unstable();
-    for ((run, bytes), (next, _)) in sorted.iter().zip(sorted.iter().skip(1)) {
-        if is_duplicate(next, run) && ledger.size(run).is_none() {
+    for (at, (run, bytes)) in sorted.iter().enumerate() {
+        let has_duplicate = sorted.get(at + 1).is_some_and(|(next, _)| is_duplicate(next, run));
+        if has_duplicate && ledger.size(run).is_none() {
             ledger.supersede(run, *bytes);
+        } else if !has_duplicate && ledger.is_superseded(run) {
+            ledger.forget(run);
         }
     }
 }

@@ -40,6 +40,11 @@ impl RunLedger {
         self.superseded.insert(key(run));
     }
 
+    pub(super) fn forget(&mut self, run: &RunName) {
+        self.sizes.remove(&key(run));
+        self.superseded.remove(&key(run));
+    }
+
     pub(super) fn is_superseded(&self, run: &RunName) -> bool {
         self.superseded.contains(&key(run))
     }
