@@ -72,6 +72,13 @@ fn harmful(settings: &Settings) -> Result<Vec<StartupLine>, ExitError> {
         let text = "--max-request-bytes is 0; all writes will be refused";
         lines.push(StartupLine { warns: true, text, fields });
     }
+    if let Some((limit, needed)) =
+        keel_process::limit_exceeded_by(settings.parsed(flag!("max-request-bytes"))?)
+    {
+        let fields = vec![("memory-limit-bytes", limit.into()), ("needed-bytes", needed.into())];
+        let text = "--max-request-bytes lifts the memory budget above the limit of this process: lower it, or raise the limit";
+        lines.push(StartupLine { warns: true, text, fields });
+    }
     if !matches!(settings.text(flag!("metrics")), "basic" | "extensive") {
         let fields = vec![("metrics", settings.text(flag!("metrics")).into())];
         let text = "--metrics is neither basic nor extensive; using basic";

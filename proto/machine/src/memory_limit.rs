@@ -31,9 +31,7 @@ pub fn client_memory(flag: usize, request_bytes: usize) -> Result<usize, String>
             Ok(budget)
         }
         bytes if bytes >= least => Ok(bytes),
-        bytes => Err(format!(
-            "--client-memory-bytes[{bytes}] is too small, and should be at least {least} bytes"
-        )),
+        bytes => Err(too_small("--client-memory-bytes", bytes, least, request_bytes)),
     }
 }
 
@@ -46,12 +44,27 @@ pub fn client_memory(flag: usize, request_bytes: usize) -> Result<usize, String>
 pub fn budget_within(limit: usize, request_bytes: usize) -> Result<usize, String> {
     let least = least_budget(request_bytes).saturating_mul(SHARE);
     if limit < least {
-        return Err(format!(
-            "--memory-limit-bytes[{limit}] is too small, and should be at least {least} bytes"
-        ));
+        return Err(too_small("--memory-limit-bytes", limit, least, request_bytes));
     }
     DECLARED.get_or_init(|| limit / SHARE);
     Ok(limit / SHARE)
+}
+
+/// The limit of the process and the least that the largest request calls for, if the first is lower.
+#[doc(hidden)]
+pub fn limit_exceeded_by(request_bytes: usize) -> Option<(usize, usize)> {
+    let (limit, least) = (process_limit()?, least_budget(request_bytes));
+    (least > BYTES_MIN.max(limit / SHARE)).then_some((limit, least.saturating_mul(SHARE)))
+}
+
+fn too_small(flag: &str, bytes: usize, least: usize, request_bytes: usize) -> String {
+    let line = format!("{flag}[{bytes}] is too small, and should be at least {least} bytes");
+    match least_budget(request_bytes) {
+        BYTES_MIN => line,
+        _ => format!(
+            "{line} for --max-request-bytes[{request_bytes}]: raise the first, or lower the second"
+        ),
+    }
 }
 
 /// Whether a budget is a share of a limit for the whole process. One that was set directly says nothing about how
@@ -118,6 +131,19 @@ fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refusal_names_the_size_of_requests_if_that_is_its_cause() {
+        for (limit, request, is_named) in [(512 << 20, 32 << 20, true), (32 << 20, 1 << 20, false)]
+        {
+            for refusal in [budget_within(limit, request), client_memory(limit / SHARE, request)] {
+                assert_eq!(
+                    refusal.expect_err("it is small").contains("--max-request-bytes"),
+                    is_named
+                );
+            }
+        }
+    }
 
     #[test]
     fn the_lowest_limit_counts() {

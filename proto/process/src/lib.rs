@@ -20,7 +20,9 @@ pub use entropy::seed;
 pub use freeze_guard::FreezeGuard;
 pub use keel_machine::init_daemon::InitDaemon;
 pub use keel_machine::listen_address::{in_both_families, listen_address};
-pub use keel_machine::memory_limit::{budget_within, client_memory, current_budget};
+pub use keel_machine::memory_limit::{
+    budget_within, client_memory, current_budget, limit_exceeded_by,
+};
 #[doc(hidden)]
 pub use keel_machine::{memory_limit::is_share_of_limit, usage};
 pub use password_threads::aside;

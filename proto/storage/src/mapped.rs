@@ -149,6 +149,15 @@ pub(crate) fn map_part(file: &fs::File, part: Range<u64>) -> io::Result<Bytes> {
     Ok(Bytes::from_owner(map))
 }
 
+/// Whether the file system refuses shared mappings, as FUSE does with `direct_io`. The file may be empty.
+#[cfg(unix)]
+pub(crate) fn refuses_mappings(file: &fs::File) -> bool {
+    MmapOptions::new()
+        .len(1)
+        .map_raw_read_only(file)
+        .is_err_and(|error| error.raw_os_error() == Some(rustix::io::Errno::NODEV.raw_os_error()))
+}
+
 /// Creates a file that no other process can open, and that goes when it is closed.
 fn unnamed(dir: &Path) -> io::Result<fs::File> {
     let path = dir.join(format!("incoming-{}.tmp", std::process::id()));

@@ -46,6 +46,7 @@ impl DataDir {
         lock_for_server(|how| flock(&dir, how), wait, &mut on_wait)
             .map_err(|error| lock_failure(flag, path, error))?;
         let file = open_lock_file(flag, path)?;
+        check_mappings(flag, path, &file)?;
         match lock_for_server(|how| fcntl_lock(&file, how), wait, &mut on_wait) {
             Err(error) if is_lock_unsupported(&error) => {
                 let fields = [("error", error.to_string().into())];
@@ -69,6 +70,7 @@ impl DataDir {
     pub fn with_server_logs(self, path: &Path) -> Result<DataDir, Failure> {
         let mut dir = self.with_logs(path)?;
         let file = open_lock_file("--wal-dir", path)?;
+        check_mappings("--wal-dir", path, &file)?;
         let how = FlockOperation::NonBlockingLockExclusive;
         match lock_with_retries(|| lock_record(&file, how)) {
             Err(error) if is_lock_unsupported(&error) => {}
@@ -100,6 +102,17 @@ impl DataDir {
         }
         Ok(())
     }
+}
+
+/// A new member maps nothing at first, so it would take writes that its next start cannot read.
+fn check_mappings(flag: &str, dir: &Path, file: &fs::File) -> Result<(), Failure> {
+    if crate::mapped::refuses_mappings(file) {
+        return Err(Failure::new(format!(
+            "{flag}: the file system of {} cannot map files into memory: use another, or mount it without direct_io",
+            dir.display()
+        )));
+    }
+    Ok(())
 }
 
 /// Warns if other users of this machine may enter the data directory.
@@ -169,6 +182,17 @@ fn is_lock_unsupported(error: &TryLockError) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_file_that_cannot_be_mapped_is_refused_and_an_empty_one_is_not() {
+        for (file, is_refused) in
+            [(fs::File::open("/dev/null"), true), (tempfile::tempfile(), false)]
+        {
+            let checked = check_mappings("--data-dir", Path::new("d"), &file.expect("it opens"));
+            assert_eq!(checked.is_err(), is_refused);
+        }
+    }
 
     #[test]
     fn a_directory_that_others_may_enter_is_reported_in_etcds_words() {
