@@ -52,6 +52,8 @@ pub enum RollbackEvent {
     Postponed(Shortfall),
     /// etcd is barred. Says what resuming needs, if that is still missing.
     Suspended(Option<Shortfall>),
+    /// A database would have about this length, with which etcd refuses writes.
+    OverQuota(u64),
     /// etcd can start again.
     Resumed,
 }

@@ -14,7 +14,7 @@
 use super::files::{EtcdOp, RollbackOptions};
 use super::job::{JobOutcome, RollbackEvent, RollbackJob, WriteLimits};
 use super::planner::{EtcdFilesEnd, RollbackPlanner};
-use super::renewal::{RenewalCost, record_bytes};
+use super::renewal::{AGE_MIN, PageOverhead, age_max, endangers_quota, record_bytes};
 use super::start::opening;
 use crate::limits::{FIRST_SEGMENT_BYTES, GROUP_BYTES};
 use crate::members::Cluster;
@@ -96,7 +96,15 @@ pub struct Rollback {
     log_flight: Option<JobKind>,
     bulk_flight: Option<JobKind>,
     events: VecDeque<RollbackEvent>,
-    cost: RenewalCost,
+    overhead: PageOverhead,
+    /// Zero means none.
+    quota: u64,
+    /// The size of the store's records at the last tick, and what was added since the newest database was begun.
+    /// A deletion or a put of the old value adds far more than its entry has.
+    record_bytes: Option<u64>,
+    added_bytes: u64,
+    /// Whether this process has written the database. Of any other it knows neither the age nor what the log adds.
+    is_database_own: bool,
     /// The expected length of the next database, and the length of the last.
     next_bytes: u64,
     database_bytes: u64,
@@ -109,6 +117,7 @@ pub struct Rollback {
     newest: Index,
     applied: Index,
     is_postponed: bool,
+    is_over_quota: bool,
     verification: Verification,
     /// When the phase ends, if the shortage or the room lasts. While draining: when that has taken too long.
     deadline: Option<Instant>,
@@ -136,12 +145,17 @@ impl Rollback {
             log_flight: None,
             bulk_flight: None,
             events: VecDeque::new(),
-            cost: RenewalCost::UNKNOWN,
+            overhead: PageOverhead::UNKNOWN,
+            quota: 0,
+            record_bytes: None,
+            added_bytes: 0,
+            is_database_own: false,
             next_bytes: 0,
             database_bytes,
             stale_since: None,
             next_stale_since: None,
             is_postponed: false,
+            is_over_quota: false,
             verification: Verification::Over,
             deadline: None,
             retry_at: Instant(0),
@@ -161,6 +175,12 @@ impl Rollback {
             events,
             ..Rollback::active(options, EtcdFilesEnd::default(), 0)
         }
+    }
+
+    /// The same for an etcd that will have this `--quota-backend-bytes`, resolved.
+    #[must_use]
+    pub fn with_quota(self, bytes: i64) -> Rollback {
+        Rollback { quota: u64::try_from(bytes).unwrap_or(0), ..self }
     }
 
     /// What a budget allows etcd's files.
@@ -268,11 +288,8 @@ impl Rollback {
     /// at the latest.
     pub fn tick(&mut self, now: Instant, node: &Node, own: &Planner) -> Option<Instant> {
         let view = node.view();
-        if view.index > self.applied {
-            self.cost.earn(now);
-        }
         (self.now, self.applied) = (now, view.index);
-        self.next_bytes = self.cost.database_bytes(record_bytes(&view.kv));
+        self.measure(&view);
         if view.index > self.newest {
             self.stale_since.get_or_insert(now);
             self.next_stale_since.get_or_insert(now);
@@ -288,7 +305,11 @@ impl Rollback {
         let mut planner_due = None;
         if matches!(self.phase, Active | Resuming) {
             self.planner.options.file_bytes = self.write_limits(own).log_file_bytes;
-            self.planner.options.age_max = self.cost.interval(self.database_bytes, self.next_bytes);
+            self.planner.options.age_max = if self.is_database_own {
+                age_max(self.database_bytes, self.next_bytes)
+            } else {
+                AGE_MIN
+            };
             self.planner.keeps_logs = self.options.segments_kept == 0 && !own.is_disk_short();
             self.planner.tick(now, view.index);
             if self.is_active() && !is_damaged {
@@ -310,6 +331,18 @@ impl Rollback {
         }
         let due = [planner_due, self.deadline, Some(self.retry_at)];
         due.into_iter().flatten().filter(|due| *due > now).min()
+    }
+
+    fn measure(&mut self, view: &View) {
+        let bytes = record_bytes(&view.kv);
+        self.added_bytes += bytes.saturating_sub(self.record_bytes.replace(bytes).unwrap_or(bytes));
+        self.next_bytes = self.overhead.database_bytes(bytes);
+        // A store that hovers at the quota is reported once.
+        let limit = if self.is_over_quota { self.quota / 10 * 9 } else { self.quota };
+        let is_over = self.quota > 0 && self.next_bytes >= limit;
+        if !core::mem::replace(&mut self.is_over_quota, is_over) && is_over {
+            self.events.push_back(RollbackEvent::OverQuota(self.next_bytes));
+        }
     }
 
     fn write_limits(&self, own: &Planner) -> WriteLimits {
@@ -390,6 +423,11 @@ impl Rollback {
         let after = budget.reserving(Demand::state(self.next_bytes));
         let log_room = after.log_room(SpacePriority::Rollback);
         self.planner.options.log_bytes_max = log_room.min(RollbackOptions::default().log_bytes_max);
+        // A compaction in the same tick hides what was added, but the log still shows it.
+        let added = self.added_bytes.max(self.planner.end.log_bytes);
+        if endangers_quota(self.quota, self.database_bytes, self.next_bytes, added) {
+            self.planner.demand_database();
+        }
         if !self.planner.wants_database(view) {
             return;
         }
@@ -454,7 +492,7 @@ impl Rollback {
         let kind = match &ops[..] {
             [EtcdOp::WriteDatabase(state)] => {
                 let (index, record_bytes) = (state.index, record_bytes(&state.kv));
-                self.newest = index;
+                (self.newest, self.added_bytes) = (index, 0);
                 self.next_stale_since = (self.applied > index).then_some(self.now);
                 JobKind::WriteDatabase { index, record_bytes }
             }
@@ -480,10 +518,9 @@ impl Rollback {
         if let JobKind::WriteDatabase { record_bytes, .. } = kind
             && let JobOutcome::Wrote(bytes) | JobOutcome::TooLarge(bytes) = outcome
         {
-            self.cost.learn(record_bytes, bytes);
+            self.overhead = PageOverhead::of(record_bytes, bytes);
             if let JobOutcome::Wrote(_) = outcome {
-                self.cost.spend(bytes);
-                self.database_bytes = bytes;
+                (self.database_bytes, self.is_database_own) = (bytes, true);
             }
         }
         match outcome {

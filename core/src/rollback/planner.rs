@@ -1,8 +1,9 @@
 //! Turns a node's writes and checkpoints into operations on etcd's files.
 
 use super::files::{EtcdFile, EtcdOp, EtcdRecord, RollbackOptions};
-use crate::command::AlarmKind;
-use crate::entry::{HardState, Write};
+use super::renewal::REVOCATION_BYTES;
+use crate::command::{AlarmKind, Command};
+use crate::entry::{Entry, HardState, Payload, Write};
 use crate::limits::GROUP_BYTES;
 use crate::members::Cluster;
 use crate::output::Output;
@@ -105,6 +106,8 @@ pub struct RollbackPlanner {
     commit_due: Option<Instant>,
     /// When the database becomes too old.
     database_due: Option<Instant>,
+    /// The leases that end in the log after the newest database.
+    revocations: u64,
     postponed_until: Instant,
     now: Instant,
 }
@@ -128,6 +131,7 @@ impl RollbackPlanner {
             applied: Index(0),
             commit_due: None,
             database_due: None,
+            revocations: 0,
             postponed_until: Instant(0),
             now: Instant(0),
         }
@@ -176,13 +180,18 @@ impl RollbackPlanner {
             return false;
         }
         let store_bytes = view.kv.usage().in_use.cast_unsigned();
-        self.end.log_bytes >= store_bytes.min(log_bytes_max).max(file_bytes)
+        self.end.log_bytes + self.revocations * REVOCATION_BYTES >= store_bytes.min(log_bytes_max).max(file_bytes)
             || entries >= entries_max
             || self.database_due.is_some_and(|due| due <= self.now)
             // etcd decides on a change of members by its flags of today, and opens no database of a later version.
             || view.cluster != self.end.cluster
             // etcd 3.5 forgets all alarms when it replays the end of one.
             || view.alarms != self.end.alarms
+    }
+
+    /// Makes the next database due.
+    pub(super) fn demand_database(&mut self) {
+        self.database_due = Some(self.now);
     }
 
     /// Takes the state for the next database.
@@ -264,7 +273,7 @@ impl RollbackPlanner {
 
     fn begin_database(&mut self, state: Arc<Checkpoint>, is_received: bool) {
         let (log_bytes, stage) = (core::mem::take(&mut self.end.log_bytes), DatabaseStage::Write);
-        self.database_due = None;
+        (self.database_due, self.revocations) = (None, 0);
         self.database = Some(NewDatabase { state, is_received, log_bytes, stage });
     }
 
@@ -294,6 +303,7 @@ impl RollbackPlanner {
             }
             append_write(write, &mut hard, &mut self.end.last, &mut records);
             bytes += records[known..].iter().map(EtcdRecord::bytes).sum::<u64>();
+            self.revocations += write.entries.iter().filter(|it| is_revocation(it)).count() as u64;
             count += 1;
         }
         if count == 0 && self.commit_due.is_none_or(|due| due > self.now) {
@@ -412,6 +422,10 @@ impl RollbackPlanner {
         }
         persisted
     }
+}
+
+fn is_revocation(entry: &Entry) -> bool {
+    matches!(&entry.payload, Payload::Command(it) if matches!(*it.command, Command::Revoke { .. }))
 }
 
 /// Adds the records of a write, except for its commit index.

@@ -1,69 +1,64 @@
-//! What it costs to write etcd's database anew, and how often that is affordable.
+//! When etcd's database is written anew.
 //!
 //! A renewal writes the whole store however little has changed, and a rollback does not need it: etcd replays its
-//! log. So renewals for age are paid for by writes, out of what etcd would have spent on its database.
+//! log. But compactions free nothing during that replay, so all that the log adds has to fit under the quota.
 
 use crate::limits::PAGE;
 use crate::mvcc::KvView;
-use crate::types::Instant;
 use core::time::Duration;
 
-const INTERVAL_MIN: Duration = Duration::from_secs(5);
-const INTERVAL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// What a second with writes earns. etcd commits its database then, which takes four pages or more.
-const BYTES_PER_BUSY_SECOND: u64 = 2 * PAGE as u64;
-/// What a start earns, so that a small database soon has the first writes.
-const BYTES_PER_START: u64 = 4 << 20;
+pub(super) const AGE_MIN: Duration = Duration::from_secs(5);
+const AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// What renewals for age may write. etcd commits its database in each second with writes, in four pages or more.
+const BYTES_PER_SECOND: u64 = 2 * PAGE as u64;
 /// What a renewal writes besides the database: a `.snap` file, and the file system's journal for each sync.
 const RENEWAL_OVERHEAD: u64 = 128 << 10;
 
 /// What etcd's format adds to a record.
 const RECORD_OVERHEAD: u64 = 48;
+/// etcd syncs its database for each lease that ends, also in a replay. That counts as so much log.
+pub(super) const REVOCATION_BYTES: u64 = 8 * PAGE as u64;
 
-/// The figures of the last database, and the credit for the next.
+/// The room under the quota, over what the log may add. etcd's pages may be half empty, and writes go on during a
+/// renewal.
+const ROOM_FACTOR: u64 = 3;
+/// However full the store is, one part in so many of the quota may be added. That bounds the wear.
+const GROWTH_FRACTION_MIN: u64 = 64;
+
+/// The length of the last database in percent of its records. How well they fill pages depends on their sizes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RenewalCost {
-    /// Its length in percent of its records. How well they fill pages depends on their sizes.
-    percent: u64,
-    /// The bytes that were earned and not spent.
-    credit: u64,
-    /// The end of the last second that has earned any.
-    earned_until: Instant,
-}
+pub(super) struct PageOverhead(u64);
 
-impl RenewalCost {
-    pub(super) const UNKNOWN: RenewalCost =
-        RenewalCost { percent: 100, credit: BYTES_PER_START, earned_until: Instant(0) };
+impl PageOverhead {
+    pub(super) const UNKNOWN: PageOverhead = PageOverhead(100);
 
-    pub(super) fn learn(&mut self, record_bytes: u64, database_bytes: u64) {
+    pub(super) fn of(record_bytes: u64, database_bytes: u64) -> PageOverhead {
         // The fixed pages of a nearly empty database say nothing about a larger one.
-        self.percent = (100 * database_bytes).div_ceil(record_bytes.max(1)).min(250);
+        PageOverhead((100 * database_bytes).div_ceil(record_bytes.max(1)).min(250))
     }
 
     /// The expected length of a database.
-    pub(super) fn database_bytes(&self, record_bytes: u64) -> u64 {
-        record_bytes * self.percent / 100
+    pub(super) fn database_bytes(self, record_bytes: u64) -> u64 {
+        record_bytes * self.0 / 100
     }
+}
 
-    /// Counts a write.
-    pub(super) fn earn(&mut self, now: Instant) {
-        if now >= self.earned_until {
-            self.earned_until = now.after(Duration::from_secs(1));
-            self.credit += BYTES_PER_BUSY_SECOND;
-        }
+/// For how long a database may lack a write before the next one begins, given the lengths of both.
+pub(super) fn age_max(old_bytes: u64, next_bytes: u64) -> Duration {
+    let cost = next_bytes + RENEWAL_OVERHEAD;
+    // The operator of a store that has shrunk waits for the disk space.
+    if cost <= old_bytes / 4 {
+        AGE_MIN
+    } else {
+        Duration::from_secs(cost / BYTES_PER_SECOND).min(AGE_MAX)
     }
+}
 
-    /// Counts a database that was written, for whatever reason.
-    pub(super) fn spend(&mut self, database_bytes: u64) {
-        self.credit = self.credit.saturating_sub(database_bytes + RENEWAL_OVERHEAD);
-    }
-
-    /// For how long a database may lack a write before the next one begins, given the lengths of both.
-    pub(super) fn interval(&self, old_bytes: u64, next_bytes: u64) -> Duration {
-        // The operator of a store that has shrunk waits for the disk space.
-        let affordable = self.credit.max(old_bytes / 4);
-        if next_bytes + RENEWAL_OVERHEAD <= affordable { INTERVAL_MIN } else { INTERVAL_MAX }
-    }
+/// Whether a replay that adds these bytes takes the old database too near the quota, and the next one would help.
+pub(super) fn endangers_quota(quota: u64, old_bytes: u64, next_bytes: u64, added: u64) -> bool {
+    let allowed = (quota.saturating_sub(old_bytes) / ROOM_FACTOR).max(quota / GROWTH_FRACTION_MIN);
+    let has_shrunk = next_bytes + allowed <= old_bytes && old_bytes + added * ROOM_FACTOR >= quota;
+    next_bytes < quota && (added >= allowed || has_shrunk)
 }
 
 /// The bytes of a store's records in etcd's format.
@@ -76,34 +71,31 @@ pub(super) fn record_bytes(store: &KvView) -> u64 {
 mod tests {
     use super::*;
 
-    /// The bytes that renewals write in a day, with a write every so many milliseconds.
-    fn daily_bytes(database: u64, pause: usize) -> u64 {
-        let (mut cost, mut renewed, mut bytes) = (RenewalCost::UNKNOWN, Instant(0), 0);
-        for millis in (0..=86_400_000).step_by(pause) {
-            let now = Instant(0).after(Duration::from_millis(millis));
-            cost.earn(now);
-            if now.since(renewed) >= cost.interval(database, database) {
-                cost.spend(database);
-                (renewed, bytes) = (now, bytes + database + RENEWAL_OVERHEAD);
-            }
-        }
-        bytes
-    }
+    const MB: u64 = 1_000_000;
 
     #[test]
-    fn age_costs_in_proportion_to_the_seconds_with_writes_or_one_database_a_day() {
-        for database in [30_000, 1_000_000, 20_000_000, 2_000_000_000] {
-            for (pause, most) in [(250, 713_000_000), (1000, 713_000_000), (60_000, 17_000_000)] {
-                let (bytes, one) = (daily_bytes(database, pause), database + RENEWAL_OVERHEAD);
-                assert!((one..=one.max(most)).contains(&bytes), "{bytes} for {database}, {pause}");
-            }
+    fn age_costs_about_700_mb_or_one_database_a_day_unless_the_store_has_shrunk() {
+        for (old, next, seconds) in [(0, 0, 16), (20, 20, 2457), (2000, 2000, 86_400), (100, 20, 5)]
+        {
+            assert_eq!(age_max(old * MB, next * MB).as_secs(), seconds, "from {old} to {next} MB");
         }
     }
 
     #[test]
-    fn a_store_that_has_shrunk_needs_no_credit() {
-        for (old, interval) in [(20 << 20, INTERVAL_MAX), (100 << 20, INTERVAL_MIN)] {
-            assert_eq!(RenewalCost::UNKNOWN.interval(old, 20 << 20), interval);
+    fn the_log_may_add_a_third_of_the_room_under_the_quota() {
+        for (case, old, next, added, is_due) in [
+            ("much room", 100, 100, 299, false),
+            ("a third of it", 100, 100, 300, true),
+            ("little room", 910, 910, 30, true),
+            ("nearly none, and little to add", 999, 999, 2, false),
+            ("no database fits", 1100, 1100, 500, false),
+            ("one fits after a compaction", 1100, 900, 0, true),
+        ] {
+            assert_eq!(
+                endangers_quota(1000 * MB, old * MB, next * MB, added * MB),
+                is_due,
+                "{case}"
+            );
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The plans of the way back, step by step.
 
 use super::*;
-use crate::command::AlarmKind;
-use crate::entry::{Entry, EntryKind, HardState, Payload, RawEntry, Write};
+use crate::command::{AlarmKind, Command};
+use crate::entry::{Entry, EntryKind, HardState, Payload, Proposal, RawEntry, Write};
 use crate::members::Cluster;
 use crate::mvcc::Store;
 use crate::node::Restored;
@@ -10,7 +10,7 @@ use crate::output::Output;
 use crate::storage::disk::Lane;
 use crate::storage::planner::Recovered;
 use crate::storage::state::Checkpoint;
-use crate::types::{Index, Instant, Mark, NodeId, Term};
+use crate::types::{Index, Instant, LeaseId, Mark, NodeId, Term, Ticket};
 use crate::view::View;
 use alloc::sync::Arc;
 use core::time::Duration;
@@ -212,6 +212,22 @@ fn the_database_is_due_by_bytes_entries_age_and_members() {
         assert_eq!(planner.wants_database(&view), is_due, "{why}");
         planner.postpone();
         assert!(!planner.wants_database(&view), "{why}");
+    }
+}
+
+#[test]
+fn the_database_is_due_before_etcd_would_have_to_sync_for_thousands_of_leases() {
+    for (count, is_due) in [(1000, false), (2000, true)] {
+        let (mut planner, mut output) =
+            (planner(RollbackOptions::default()), write(1, 1, count, 1..=count));
+        let Output::Persist { write, .. } = &mut output else { unreachable!("it is a write") };
+        let command = Arc::new(Command::Revoke { lease: LeaseId(1) });
+        let revocation =
+            Proposal { bytes: Default::default(), ticket: Ticket(1), command, by: None };
+        write.entries.iter_mut().for_each(|it| it.payload = Payload::Command(revocation.clone()));
+        planner.queue(output);
+        run(&mut planner);
+        assert_eq!(planner.wants_database(&view(count)), is_due, "after {count}");
     }
 }
 

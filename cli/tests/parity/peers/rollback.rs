@@ -6,7 +6,7 @@ use crate::snapshot::hash;
 use crate::takeover::small;
 use crate::workload::Random;
 use crate::{minor_version, start, switch, with_each_release, with_peers, with_release};
-use keel_testing::calls::{call, put, put_request};
+use keel_testing::calls::{ask, call, put, put_request, sized_put_request, status, txn_request};
 use keel_testing::cluster::{Cluster, mix_runtimes};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::history::History;
@@ -77,6 +77,41 @@ async fn switch_by_kills(
         mix_runtimes([&mut member.launch].into_iter().filter(|_| becomes_ours));
         member.revive().await;
         assert_contains(&member.page("/version"), &format!("\"etcdcluster\":\"{release}.0\""));
+    }
+}
+
+/// `KEEL_ROLLBACKS` asks for more than one seed for each release.
+#[test]
+fn etcd_takes_writes_under_the_same_quota_after_any_load_and_a_kill() {
+    const QUOTA: u64 = 16 << 20;
+    let seeds = std::env::var("KEEL_ROLLBACKS").map_or(1, |it| it.parse().expect("it is a number"));
+    for (seed, version) in (1..).zip(RELEASES.repeat(seeds)) {
+        with_release(version, async |etcd| {
+            let (dir, mut random) = (temp_dir(), Random::new(seed));
+            let size = [500, 1400, 3500, 30_000][random.below(4) as usize];
+            let (percent, batch) = (30 + random.below(25), (QUOTA / 200 / size).min(100));
+            let keys = QUOTA * percent / 100 / size;
+            let quota = format!("--quota-backend-bytes={QUOTA}");
+            let mut member = start("member", &etcd.etcd, dir.path(), &[&quota]).await;
+            member.stop();
+            replace(&mut member, &ours(), &[&quota]).await;
+            for turn in 0..keys * (20 + random.below(20)) / 10 / batch {
+                let key = |nth: u64| ((turn * batch + nth) * 7919 % keys).to_string();
+                let puts = (0..batch).map(|nth| sized_put_request(&key(nth), size as usize));
+                let written = ask(member.endpoint(), &txn_request(puts.collect())).await;
+                if turn % 5 == 4 {
+                    let revision = written.header.unwrap_or_default().revision;
+                    ask(member.endpoint(), &pb::CompactionRequest { revision, physical: true })
+                        .await;
+                }
+            }
+            replace(&mut member, &etcd.etcd, &[&quota]).await;
+            let used = status(member.endpoint()).await.db_size.cast_unsigned() * 100 / QUOTA;
+            println!(
+                "seed {seed}: values of {size} bytes fill {percent}%, and etcd {version} {used}%"
+            );
+            write(&member, 10).await;
+        });
     }
 }
 

@@ -152,6 +152,10 @@ impl RollbackRunner {
                 let needed = shortfall.map(|it| ("needed-free-bytes", it.needed.into()));
                 self.logger.error(text, needed.as_slice());
             }
+            RollbackEvent::OverQuota(bytes) => {
+                let text = "etcd's database would exceed the quota: compact before a rollback, or give etcd a larger one";
+                self.logger.warn(text, &[("etcd-database-bytes", bytes.into())]);
+            }
             RollbackEvent::Resumed => self.logger.info("resumed rollback", &[]),
         }
     }
