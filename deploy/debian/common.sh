@@ -19,6 +19,67 @@ has_systemd() { [ -d /run/systemd/system ]; }
 is_packaged() { dpkg-query --search "$1" 2>/dev/null | grep --quiet '^etcd-server: '; }
 is_diverted() { [ "$(dpkg-divert --listpackage "$1")" = keel ]; }
 
+unit_property() {
+  if has_systemd; then systemctl show --value --property "$1" etcd.service; fi
+}
+
+# last_value PATTERN: what follows the pattern in the last line that begins with it, without quotes
+last_value() {
+  tr -d "\"'\r" | sed -En "s/^\s*$1\s*//p" | sed 's/\s*$//' | tail -1
+}
+
+# variable NAME: its value for the service. The files have systemd's syntax, so the shell must not run them.
+variable() {
+  {
+    unit_property Environment | xargs --max-args=1
+    { echo "$settings" && unit_property EnvironmentFiles; } | while read -r file _; do
+      [ ! -f "$file" ] || sed -e :join -e '/^[^#].*\\$/{N;s/\\\n//;b join' -e '}' "$file"
+      echo
+    done
+  } | last_value "$1\s*="
+}
+
+# flag NAME: its value on the service's command line, or else that of its variable
+flag() {
+  {
+    variable "ETCD_$(echo "$1" | tr a-z- A-Z_)"
+    echo "$(unit_property ExecStart) $(variable DAEMON_ARGS)" | sed -En "s/.*\s--?$1[= ]+([^ \$]+).*/\1/p"
+  } | tail -1
+}
+
+# setting NAME: as in etcd, a configuration file replaces all flags and variables
+setting() {
+  file=$(flag config-file)
+  if [ -f "$file" ]; then
+    sed -E 's/(^|\s)#.*//; s/[{,}]/\n/g' "$file" | last_value "$1\s*:"
+  else
+    flag "$1"
+  fi
+}
+
+data_dir() { setting data-dir | grep . || echo /var/lib/etcd/default; }
+
+# Whether etcd.service runs a program that this package does not provide, as after most installers.
+has_foreign_unit() {
+  # A script or a link may lead to the packaged program.
+  if grep --files-with-matches --no-messages '/etcd\.service$' /proc/[0-9]*/cgroup | sed 's/cgroup$/exe/' |
+    xargs --no-run-if-empty readlink | grep --quiet --extended-regexp '^/usr/bin/etcd([. ]|$)'; then
+    return 1
+  fi
+  if has_systemd; then
+    unit_property ExecStart
+  else
+    cat /lib/systemd/system/etcd.service /etc/systemd/system/etcd.service /etc/systemd/system/etcd.service.d/*.conf \
+      2>/dev/null | grep '^ExecStart='
+  fi | tail -1 | grep . | grep --quiet --invert-match --extended-regexp '[= ](/usr)?/bin/etcd( |$)'
+}
+
+# The directories in /proc of the etcds that run outside the unit, as under the kubelet.
+other_etcds() {
+  grep --files-with-matches --no-messages --line-regexp etcd /proc/[0-9]*/comm | sed 's/comm$/cgroup/' |
+    xargs --no-run-if-empty grep --files-without-match --no-messages '/etcd\.service$' | sed 's,/cgroup$,,'
+}
+
 # for_each_diversion COMMAND: calls it with a path, and the place for other packages' files of that path
 for_each_diversion() {
   for path in /usr/bin/etcd /usr/bin/etcdctl /usr/bin/etcdutl /usr/share/bash-completion/completions/etcdctl; do

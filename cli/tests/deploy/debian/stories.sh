@@ -93,9 +93,42 @@ story_fresh() {
   # Without rollback mode etcd must not start, least of all empty.
   apt install /mnt/trixie/etcd-server*
   serves keel
-  [[ $(apt remove keel 2>&1) == *'keel: etcd did not start'* ]]
-  apt install /mnt/keel.deb
+  before=$(pid)
+  if apt remove keel 2>/tmp/said; then false; fi
+  grep 'keel: etcd could not start' /tmp/said
+  [ "$(pid)" = "$before" ]
   serves keel
+
+  # It has rollback mode now, but for a newer etcd.
+  echo ETCD_ETCD_ROLLBACK=3.7 >>$settings
+  systemctl restart etcd
+  if apt remove keel 2>/tmp/said; then false; fi
+  grep 'keel: etcd did not start' /tmp/said
+  dpkg --install /mnt/keel.deb
+  serves keel
+}
+
+# As after most installers, etcd has a unit of its own, and its program is elsewhere.
+story_beside_a_foreign_unit() {
+  dpkg-deb --extract /mnt/trixie/etcd-server* /opt
+  printf '%s\n' '[Service]' Type=notify 'ExecStart=/opt/usr/bin/etcd --data-dir /var/lib/etcd' \
+    '[Install]' WantedBy=multi-user.target >/lib/systemd/system/etcd.service
+  install_fails '/lib/systemd/system/etcd.service runs another program'
+  mv /lib/systemd/system/etcd.service /etc/systemd/system
+  systemctl enable --now etcd
+  local before
+  before=$(pid)
+  [[ $(apt install /mnt/keel.deb 2>&1) == *'nothing was migrated'* ]]
+  apt install /mnt/next.deb
+  serves 3.5.
+  apt purge keel
+  [ "$(pid)" = "$before" ]
+  [ "$(systemctl is-enabled etcd) $(stat --format %U /var/lib/etcd)" = 'enabled root' ]
+
+  systemctl stop etcd
+  cp /opt/usr/bin/etcd /usr/bin
+  systemd-run --property Type=notify /usr/bin/etcd --data-dir /var/lib/etcd
+  install_fails 'process '
 }
 
 # As under the kubelet, etcd runs as root and without etcd.service. The host has had etcd-server before.
@@ -123,7 +156,7 @@ story_unit() {
   serves keel
   [ -z "$(systemd-analyze verify etcd.service 2>&1)" ]
   systemd-analyze security --threshold=25 etcd.service
-  [ "$(grep -cE '^(Seccomp:\s2|NoNewPrivs:\s1|CapBnd:\s0+)$' "/proc/$(pid)/status")" = 3 ]
+  [ "$(grep -cE '^(Seccomp:\s2|NoNewPrivs:\s1|CapPrm:\s0+)$' "/proc/$(pid)/status")" = 3 ]
   [[ $(findmnt --task "$(pid)" --noheadings --output OPTIONS /etc) == ro,* ]]
 
   kill -KILL "$(pid)"
@@ -137,6 +170,10 @@ story_unit() {
   serves keel
   etcdctl defrag
   etcdctl snapshot save /tmp/snapshot.db
+
+  drop_in User=root
+  systemctl restart etcd
+  serves keel
 
   systemctl disable --now etcd
   apt install /mnt/next.deb
