@@ -94,7 +94,8 @@ create_hosts() {
   mkdir "$WORK/etc"
   cp --archive /etc/{alternatives,ld.so.cache} "$WORK/etc" 2>/dev/null || true
   cp --parents --dereference /etc/ssl/openssl.cnf "$WORK"
-  mkdir --parents "$WORK/etc/systemd/system"
+  mkdir --parents "$WORK/etc/systemd/system" "$WORK/etc/default"
+  cp "$here/../../../../deploy/debian/etcd.service" "$WORK/etc/systemd/system"
   printf '%s:x:0:0::/:/bin/sh\n' root etcd >"$WORK/etc/passwd"
   echo 'hosts: files' >"$WORK/etc/nsswitch.conf"
   for host in "${hosts[@]}"; do echo "192.0.2.1${host#etcd-} $host $host.example.net"; done >"$WORK/etc/hosts"

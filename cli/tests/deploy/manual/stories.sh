@@ -70,9 +70,9 @@ changing_hosts() {
   page=guides/production-cluster hosts=(etcd-{0..6})
   create_hosts
   run 'Create certificates'
-  run 'Write the unit'
+  run 'Extend the unit'
   run 'With the autopilot'
-  sed -i 's|peer-urls https:|peer-urls http:|g; s|PEERS=https:|PEERS=http:|' etcd.service env
+  sed -i 's|peer-urls https:|peer-urls http:|g; s|PEERS=https:|PEERS=http:|' cluster.conf env
   run Start
   eventually etcdctl put /app/greeting hello
   page=guides/changing-hosts
@@ -94,7 +94,7 @@ changing_hosts() {
 }
 
 crash() { for host; do ssh "$host" systemctl kill --signal KILL etcd; done; }
-wipe() { for host; do crash "$host" && ssh "$host" rm -r /var/lib/etcd/data; done; }
+wipe() { for host; do crash "$host" && ssh "$host" rm -r /var/lib/etcd/default; done; }
 has_greeting() { [ "$(ETCDCTL_ENDPOINTS=https://$1:2379 etcdctl get /app/greeting --print-value-only)" = hello ]; }
 
 # exports HOST PATTERN. The dashboard is checked against all that this has seen.
@@ -107,7 +107,7 @@ recovered() {
   for host in "${hosts[@]}"; do eventually has_greeting "$host"; done
   eventually exports etcd-0 ^keel_member_health
   # The next runbook must not depend on it.
-  ssh etcd-2 sed -i /SELF_REPAIR/d /etc/etcd/env
+  ssh etcd-2 sed -i /SELF_REPAIR/d /etc/default/etcd
 }
 
 # Whether this common name gets to the peer port. The certificate names the caller's host, as peers demand.
@@ -121,10 +121,10 @@ set_up() {
   page=guides/production-cluster mode=$1
   create_hosts
   run 'Create certificates'
-  run 'Write the unit'
+  run 'Extend the unit'
   run "$mode"
   # A story that sets a quota is about history that fills it.
-  if [[ $* == *QUOTA* ]]; then sed -i 's/ --compact-at-quota//' etcd.service; fi
+  if [[ $* == *QUOTA* ]]; then sed -i 's/ --compact-at-quota//' cluster.conf; fi
   [ $# = 1 ] || printf '%s\n' "${@:2}" >>env
   run Start
   run 'Enable authentication'
@@ -137,7 +137,7 @@ back_up() {
   page=guides/backup
   run 'Take a snapshot' REVISION
   echo ETCD_ARCHIVE_INTERVAL=1s >interval
-  for host in "${hosts[@]}"; do ssh "$host" 'cat >>/etc/etcd/env' <interval; done
+  for host in "${hosts[@]}"; do ssh "$host" 'cat >>/etc/default/etcd' <interval; done
   run 'Archive continuously'
 }
 
@@ -196,11 +196,11 @@ raise_corrupt_alarm() {
 
 corruption() {
   page=runbooks/corruption
-  ssh etcd-2 'rm -rf /var/lib/etcd/data/member.damaged-*'
+  ssh etcd-2 'rm -rf /var/lib/etcd/default/member.damaged-*'
   raise_corrupt_alarm
   diagnose Check
   run "$mode"
-  eventually ssh etcd-2 test -d /var/lib/etcd/data/member.damaged-1
+  eventually ssh etcd-2 test -d /var/lib/etcd/default/member.damaged-1
   verify Verify
   verify 'Check the health'
   # Under a leader of etcd, the repair would have left the alarm.
@@ -212,7 +212,7 @@ corruption() {
 
 salvage() {
   page=runbooks/corruption
-  ssh etcd-2 'systemctl stop etcd && rm /var/lib/etcd/data/member/log/*.segment'
+  ssh etcd-2 'systemctl stop etcd && rm /var/lib/etcd/default/member/log/*.segment'
   if ssh etcd-2 systemctl restart etcd; then fail "a member starts without its log"; fi
   run Salvage
   ssh etcd-2 etcdutl inspect history /var/lib/etcd/salvaged.db /app/greeting | grep hello
@@ -228,7 +228,7 @@ shrink_disk() {
 # The copy that `corruption` has left takes the room.
 full_disk() {
   page=runbooks/full-disk
-  ssh etcd-2 fallocate --length 100M /var/lib/etcd/data/member.damaged-1/filler
+  ssh etcd-2 fallocate --length 100M /var/lib/etcd/default/member.damaged-1/filler
   eventually shrink_disk
   diagnose Check
   if [ "$mode" = 'With the autopilot' ]; then follow "$mode" until_successful once; else run "$mode"; fi
