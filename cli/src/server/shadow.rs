@@ -6,7 +6,7 @@
 //!   record   what outlasts the process
 //! ```
 //!
-//! The member's own rules are in [`keel_core::shadow`].
+//! The rules are in [`keel_core::shadow`].
 
 mod compare;
 mod enroll;
@@ -19,6 +19,7 @@ mod voters;
 use super::discovery::has_begun;
 use super::flags::flag;
 use super::settings::Settings;
+use keel_core::shadow::ClientAccess;
 use keel_host::{Failure, Logger};
 use keel_server::Config;
 use keel_server::startup::Startup;
@@ -26,6 +27,7 @@ use keel_tools::exit::ExitError;
 use record::{RecordFile, TrialRecord};
 use std::time::Duration;
 use tokio::task::LocalSet;
+use trial::TrialOptions;
 use voters::Voters;
 
 /// Flags with which a member finds another cluster, or asks more of the voters than their log.
@@ -97,6 +99,10 @@ pub(super) fn begin(
     if !has_begun(&settings) {
         let enrolled = async {
             let enrollment = enroll::check(&voters, config, file.exists(), logger).await?;
+            if !record.initial_cluster.is_empty() && !enrollment.is_listed(config) {
+                let line = "this shadow was removed from its cluster: disable its service, or empty its directory for a new trial";
+                return Err(ExitError::new(line));
+            }
             if settings.parsed(flag!("shadow-dry-run"))? {
                 return Err(
                     Failure::stopped(format!("a shadow can join. {}", enroll::NOTICE)).into()
@@ -110,9 +116,25 @@ pub(super) fn begin(
         file.write(&record)?;
     }
     let members = record.initial_cluster.clone();
-    let interval = settings.duration(flag!("shadow-interval"))?;
-    startup.set_shadow(trial::spawn(config.clone(), voters, record, interval, logger.clone())?);
+    let options = TrialOptions {
+        interval: settings.duration(flag!("shadow-interval"))?,
+        access: own_access(&settings, config)?,
+        is_quota_stated: settings.is_set(flag!("quota-backend-bytes")),
+    };
+    startup.set_shadow(trial::spawn(config.clone(), voters, record, options, logger.clone())?);
     Ok(settings
         .with(flag!("initial-cluster"), members)
         .with(flag!("initial-cluster-state"), String::from("existing")))
+}
+
+/// What a client needs at the most open of the member's ports.
+fn own_access(settings: &Settings, config: &Config) -> Result<ClientAccess, ExitError> {
+    let mut ports = config.listen_client.iter().chain(&config.listen_client_http);
+    let demands_certificate = settings.parsed::<bool>(flag!("client-cert-auth"))?
+        || !settings.text(flag!("trusted-ca-file")).is_empty();
+    Ok(match ports.any(|it| it.url.starts_with("http:")) {
+        true => ClientAccess::Plain,
+        false if demands_certificate => ClientAccess::Certificate,
+        false => ClientAccess::Tls,
+    })
 }

@@ -168,11 +168,15 @@ impl Raft {
         let term = self.term;
         if let Some(index) = self.contradicted((prev, prev_term), &entries) {
             self.note(Note::LogDiverged { index });
+            if self.is_shadow {
+                return;
+            }
         }
         if prev < self.log.commit {
             // Committed entries match those of the leader: acknowledge them, so that the leader
             // continues after them.
-            self.acknowledge_log(from, self.log.commit);
+            let sent = entries.last().map_or(prev, |entry| entry.index);
+            self.acknowledge_log(from, self.acknowledged_commit(sent));
             return;
         }
         let agrees = |term| term == prev_term || mutant!(AppendsAnywhere);
@@ -230,7 +234,7 @@ impl Raft {
             if mine {
                 self.commit_to(index.min(self.log.last()));
             }
-            self.acknowledge_log(from, self.log.commit);
+            self.acknowledge_log(from, self.acknowledged_commit(index));
             return;
         }
         // Messages wait for this write, and the log that it comes from is about to be replaced.

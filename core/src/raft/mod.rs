@@ -359,6 +359,8 @@ impl Raft {
     /// so that it steps down; a pre-vote is rejected; all other messages are ignored.
     fn on_lower_term(&mut self, from: NodeId, body: &Body) {
         let body = match body {
+            // The voters may have gone back to that term, and their leader would step down.
+            Body::Append { .. } | Body::Heartbeat { .. } if self.is_shadow => return,
             Body::Append { .. } | Body::Heartbeat { .. }
                 if self.options.check_quorum || self.options.pre_vote =>
             {

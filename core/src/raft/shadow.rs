@@ -1,7 +1,7 @@
 //! What a [shadow](crate::shadow) does unlike other learners.
 
 use super::{Body, Raft};
-use crate::types::NodeId;
+use crate::types::{Index, NodeId};
 use bytes::Bytes;
 
 impl Raft {
@@ -15,6 +15,12 @@ impl Raft {
         let is_promoted = self.is_shadow && self.config.votes(self.options.id);
         self.is_shadow &= !is_promoted;
         is_promoted
+    }
+
+    /// What to acknowledge when the leader sends what is committed here, up to `sent`. A leader whose disk was restored
+    /// may lack the rest. etcd panics at an acknowledgement beyond its log, or repeats its entries without an end.
+    pub(super) fn acknowledged_commit(&self, sent: Index) -> Index {
+        if self.is_shadow { self.log.commit.min(sent) } else { self.log.commit }
     }
 
     /// etcd answers each response of a follower that lags with the same entries again, or with a snapshot. So a

@@ -5,9 +5,14 @@ use keel_core::command::{AlarmAction, AlarmKind, Command};
 use keel_core::entry::{Entry, Payload, Proposal};
 use keel_core::node::{Config, Node};
 use keel_core::raft::{Body, Change, ChangeStep, Message};
-use keel_core::shadow::{snapshot_delay, transfer_timeout};
+use keel_core::rng::Rng;
+use keel_core::shadow::{
+    ClientAccess, Findings, Observations, ShadowTrial, TrialEvent, VoterFacts, check_voter,
+    snapshot_delay, transfer_timeout,
+};
 use keel_core::{Index, Input, Instant, Mark, NodeId, Output, Resources, Term, Ticket};
 use std::sync::Arc;
+use std::time::Duration;
 
 const SHADOW: NodeId = NodeId(2);
 
@@ -120,4 +125,114 @@ fn snapshots_are_limited_in_number_and_time() {
         assert_eq!(snapshot_delay(begun, now).as_secs(), seconds, "{begun:?} at {now}");
     }
     assert_eq!([0, 2_000_000_000].map(|bytes| transfer_timeout(bytes).as_secs()), [30, 430]);
+}
+
+#[test]
+fn a_shadow_tells_a_restored_leader_of_nothing_that_it_lacks() {
+    // The leader's log ends with entry 3, in its own term. The shadow has committed 5, in term 2.
+    for (term, expected) in [(1, None), (2, Some(3)), (3, None)] {
+        let mut world = World::new();
+        (3..=5).for_each(|_| drop(world.append(Payload::Empty)));
+        world.sync();
+        let entries = vec![Entry { term: Term(term), index: Index(3), payload: Payload::Empty }];
+        let body = Body::Append {
+            prev: Index(2),
+            prev_term: Term(term.min(2)),
+            entries,
+            commit: Index(3),
+        };
+        let input = Input::Peer { from: NodeId(1), message: Message { term: Term(term), body } };
+        let expected = expected.map(|index| Body::AppendAck { index: Index(index), reject: None });
+        assert_eq!(
+            [world.step(input), world.sync()].concat(),
+            Vec::from_iter(expected),
+            "term {term}"
+        );
+    }
+}
+
+fn voter(percent_in_use: i64) -> VoterFacts {
+    VoterFacts {
+        version: "3.5.0".into(),
+        bytes_in_use: percent_in_use,
+        quota: 100,
+        ..VoterFacts::default()
+    }
+}
+
+#[test]
+fn it_joins_only_where_that_does_no_harm() {
+    assert_eq!(check_voter(&voter(80), None), Ok(()));
+    for (voter, promoter, why) in [
+        (voter(81), None, "over 80% of its quota"),
+        (voter(0), Some("k3s"), "would promote"),
+        (VoterFacts { version: "3.4.0".into(), ..voter(0) }, None, "needs 3.5"),
+        (VoterFacts { error: Some("NOSPACE".into()), ..voter(0) }, None, "NOSPACE"),
+    ] {
+        assert!(check_voter(&voter, promoter).is_err_and(|it| it.contains(why)), "{why}");
+    }
+}
+
+#[test]
+fn what_is_unknown_or_unchecked_is_not_ready() {
+    let trial = ShadowTrial::new(Duration::from_secs(30));
+    let found = Findings {
+        has_compared_all_keys: true,
+        has_compared_own_write: true,
+        ..Findings::default()
+    };
+    let seen = Observations {
+        has_leader: true,
+        has_caught_up: true,
+        voters_quota: Some(0),
+        ..Observations::default()
+    };
+    let objections = |found, seen| {
+        [trial.blockers(&found, &seen), trial.waits(Instant(0), &found, &seen)].concat()
+    };
+    assert!(objections(found, seen).is_empty());
+    for (found, seen, why) in [
+        (Findings { has_compared_own_write: false, ..found }, seen, "a write to the cluster"),
+        (Findings { has_compared_all_keys: false, ..found }, seen, "the first pass"),
+        (found, Observations { voters_quota: None, ..seen }, "does not tell its quota"),
+        (found, Observations { voters_quota: Some(2), own_quota: 1, ..seen }, "a larger quota"),
+        (found, Observations { voters_access: ClientAccess::Tls, ..seen }, "more open"),
+        (found, Observations { has_caught_up: false, ..seen }, "catch up"),
+    ] {
+        assert!(matches!(&objections(found, seen)[..], [only] if only.contains(why)), "{why}");
+    }
+}
+
+#[test]
+fn in_any_order_of_offers_promotions_and_restores_it_spares_the_leader_and_the_quorum() {
+    for seed in 0..200 {
+        let (mut trial, mut rng) = (ShadowTrial::new(Duration::from_secs(30)), Rng::new(seed));
+        let (mut stored, mut taken, mut date) = (Vec::new(), Vec::new(), 0);
+        let (mut is_promoted, mut is_restored) = (false, false);
+        for _ in 0..50 {
+            date += 1 + rng.next_u64() % 900;
+            let now = Instant(0).after(Duration::from_secs(date));
+            match rng.next_u64() % 100 {
+                0 | 1 => {
+                    is_promoted = true;
+                    trial.step(now, TrialEvent::Surveyed { lists_shadow_as_voter: true });
+                }
+                2 | 3 => {
+                    is_restored = true;
+                    trial.step(now, TrialEvent::AheadOfVoters);
+                }
+                used => {
+                    trial.offer_snapshot(now, Some(&voter(used.cast_signed())), &mut stored, date);
+                    if trial.silence(now).is_none() && !is_promoted {
+                        taken.push(date);
+                        let recent = taken.iter().filter(|at| date - **at < 3600).count();
+                        assert!(used <= 80 && recent <= 3, "seed {seed}");
+                    }
+                }
+            }
+            if is_promoted || is_restored {
+                assert_eq!(trial.silence(now).is_some(), is_restored, "seed {seed}");
+            }
+        }
+    }
 }

@@ -54,6 +54,7 @@ impl Trial {
             };
             let mut record = self.record.borrow_mut();
             record.counts.hashes_compared += 1;
+            record.has_compared_own_write |= revision > record.snapshot_revision;
             if theirs.hash != mine.hash {
                 record.counts.hashes_different += 1;
                 record.first_hash.get_or_insert((voter.url.clone(), revision));
@@ -69,19 +70,19 @@ impl Trial {
         let mut from = ZERO;
         for address in self.voters.addresses.iter().cycle() {
             if !self.may_read_from(address) {
-                sleep(PAGE_PAUSE.min(self.interval)).await;
+                sleep(PAGE_PAUSE.min(self.options.interval)).await;
             } else if let Err(status) = self.finish_pass(address, &mut from).await {
                 self.comparison_error.replace(Some(format!(
                     "{}: {}",
                     address.url(),
                     status.message()
                 )));
-                sleep(self.interval).await;
+                sleep(self.options.interval).await;
             } else {
                 from = ZERO;
                 self.record.borrow_mut().counts.passes += 1;
                 self.save();
-                sleep(self.interval * PASS_PAUSE).await;
+                sleep(self.options.interval * PASS_PAUSE).await;
             }
         }
     }
@@ -98,7 +99,7 @@ impl Trial {
         let voter = self.voters.connect(address).await?;
         while let Some(next) = self.compare_page(&voter, from.clone()).await? {
             *from = next;
-            sleep(PAGE_PAUSE.min(self.interval)).await;
+            sleep(PAGE_PAUSE.min(self.options.interval)).await;
         }
         Ok(())
     }
@@ -119,6 +120,9 @@ impl Trial {
         };
         let theirs = voter.range(range).await?;
         self.comparison_error.take();
+        let copied = self.record.borrow().snapshot_revision;
+        self.record.borrow_mut().has_compared_own_write |=
+            theirs.kvs.iter().any(|it| it.mod_revision > copied);
         self.record_page(mine.len(), differences(&mine, &theirs, &voter.url));
         Ok(next)
     }

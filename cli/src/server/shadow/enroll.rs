@@ -1,7 +1,7 @@
 //! Adds a shadow to its cluster, after checking that this does no harm.
 
 use super::voters::{RESPONSE_MAX, TIMEOUT, Voter, Voters};
-use keel_core::members::minor;
+use keel_core::shadow::{PROMOTERS, check_voter};
 use keel_core::startup::same_urls;
 use keel_host::tls::go_error_text;
 use keel_host::{Logger, http1};
@@ -11,15 +11,18 @@ use keel_tools::exit::ExitError;
 use keel_tools::formats::human;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::urls::split_host_port;
-use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 use tonic::Status;
 
 /// What an operator has to know beforehand.
 pub(super) const NOTICE: &str = "A shadow takes a learner slot, by default the only one: until it is removed or \
-                                 promoted, `member add --learner` and `kubeadm join --control-plane` fail";
+                                 promoted, `member add --learner` and `kubeadm join --control-plane` fail. \
+                                 The --initial-cluster of a new voter has to list the shadow. Tools that expect a \
+                                 name and a client URL of each member may stall: Talos's upgrades, Cluster API's \
+                                 health checks, and Patroni's discovery by SRV records";
 
 /// etcd refuses a new member until the voters have been connected for five seconds.
 const ADD_ATTEMPTS: u32 = 30;
@@ -38,14 +41,19 @@ pub(super) async fn check<'a>(
     has_tried: bool,
     logger: &Logger,
 ) -> Result<Enrollment<'a>, ExitError> {
+    config.wal_dir.as_deref().map_or(Ok(()), check_wal_dir)?;
     let first = &voters.addresses[0];
     let voter = voters.connect(first).await.map_err(failed(&first.url()))?;
     let list = voter.member_list(pb::MemberListRequest { linearizable: true }).await;
     let pb::MemberListResponse { header, members } = list.map_err(failed(&voter.url))?;
-    let mut named = Vec::new();
+    let (mut named, promoter) = (Vec::new(), promoter(&voter).await.map_err(failed(&voter.url))?);
     for address in &voters.addresses {
         let voter = voters.connect(address).await.map_err(failed(&address.url()))?;
-        let status = check_voter(&voter, header.unwrap_or_default().cluster_id).await?;
+        let status = voter
+            .status_in(header.unwrap_or_default().cluster_id)
+            .await
+            .map_err(failed(&voter.url))?;
+        check_voter(&voter.facts(&status, config).await, promoter)?;
         check_disk(&config.data_dir, &status)?;
         named.push(status.header.unwrap_or_default().member_id);
     }
@@ -60,17 +68,35 @@ pub(super) async fn check<'a>(
     Ok(Enrollment { voter, members })
 }
 
-async fn check_voter(voter: &Voter<'_>, cluster: u64) -> Result<pb::StatusResponse, String> {
-    let url = &voter.url;
-    let status = voter.status_in(cluster).await.map_err(failed(url))?;
-    if !matches!(minor(&status.version), Some((3, 5..=7))) {
-        return Err(format!("{url} runs etcd {}: a shadow needs 3.5 to 3.7", status.version));
+/// The installer that would promote the shadow, if the cluster has the key of one.
+async fn promoter(voter: &Voter<'_>) -> Result<Option<&'static str>, Status> {
+    for (name, key) in PROMOTERS {
+        let probe = pb::RangeRequest { key: key.into(), count_only: true, ..Default::default() };
+        if voter.range(probe).await?.count > 0 {
+            return Ok(Some(name));
+        }
     }
-    if let Some(error) = status.errors.first() {
-        return Err(format!("{url} reports {error:?}: resolve that before you add a shadow"));
-    }
-    voter.check_room(&status).await?;
-    Ok(status)
+    Ok(None)
+}
+
+/// The member opens it only after the learner has been added.
+fn check_wal_dir(dir: &Path) -> Result<(), String> {
+    let whole = Path::new(".").join(dir);
+    let nearest = whole.ancestors().find(|it| it.exists()).unwrap_or(dir);
+    let has_log = |file: fs::DirEntry| {
+        file.path().extension().is_some_and(|it| it == "wal" || it == "segment")
+    };
+    let why = match tempfile::tempfile_in(nearest) {
+        Err(error) => error.to_string(),
+        Ok(_) if fs::read_dir(dir).into_iter().flatten().flatten().any(has_log) => {
+            String::from("it has a member's log")
+        }
+        Ok(_) => return Ok(()),
+    };
+    Err(format!(
+        "--wal-dir: {}: {why}; give the shadow an empty directory that it can write",
+        dir.display()
+    ))
 }
 
 /// A shadow without room for a voter's database and its own copy would ask for snapshots in vain.
@@ -147,13 +173,17 @@ fn is_local(url: &str) -> bool {
 }
 
 impl Enrollment<'_> {
+    pub(super) fn is_listed(&self, config: &Config) -> bool {
+        self.members.iter().any(|it| is_me(it, config))
+    }
+
     /// Adds the learner unless it is listed. Returns the members as `--initial-cluster`.
     pub(super) async fn add(
         mut self,
         config: &Config,
         logger: &Logger,
     ) -> Result<String, ExitError> {
-        if !self.members.iter().any(|it| is_me(it, config)) {
+        if !self.is_listed(config) {
             self.members = self.add_learner(config).await.map_err(failed(&self.voter.url))?;
         }
         let mut entries = Vec::new();
@@ -190,10 +220,16 @@ fn is_me(member: &pb::Member, config: &Config) -> bool {
 
 fn failed(url: &str) -> impl Fn(Status) -> String {
     move |status| {
+        // With TLS 1.3, a server refuses a certificate only after the client has finished its handshake.
+        let why = match std::error::Error::source(&status) {
+            Some(_) if url.starts_with("https:") => {
+                "it hangs up, as on a client without a trusted certificate"
+            }
+            _ => status.message(),
+        };
         format!(
-            "--shadow-of: {url}: {}; check the voter, and that --shadow-cert or \
-             --shadow-password-file gives root's access to it",
-            status.message()
+            "--shadow-of: {url}: {why}; check the voter, and that --shadow-cert or \
+             --shadow-password-file gives root's access to it"
         )
     }
 }

@@ -24,6 +24,10 @@ pub(super) struct TrialRecord {
     pub(super) snapshots_begun: Vec<u64>,
     /// The entries that snapshots covered.
     pub(super) entries_skipped: u64,
+    /// The revision of the newest snapshot, and whether a write after it has been compared.
+    pub(super) snapshot_revision: i64,
+    pub(super) has_compared_own_write: bool,
+    pub(super) is_ahead_of_voters: bool,
     pub(super) first_key: Option<KeyDifference>,
     /// The voter and the revision of the first hash that differed.
     pub(super) first_hash: Option<(String, i64)>,

@@ -1,10 +1,11 @@
 //! Asks each voter for its figures, members and hashes, once in every interval.
 
 use super::trial::Trial;
-use super::voters::{leads, metric, quota};
+use super::voters::{Voter, leads, metric, quota};
 use futures_util::future::join_all;
 use keel_core::View;
 use keel_core::members::minor;
+use keel_core::shadow::TrialEvent;
 use keel_tools::connection::Address;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::shadow::MemberFigures;
@@ -22,8 +23,7 @@ pub(super) struct ClusterSurvey {
     /// Whether the shadow could make a linearizable read.
     pub(super) has_caught_up: bool,
     pub(super) has_other_members: bool,
-    pub(super) lists_shadow_as_voter: bool,
-    /// The largest of the voters' quotas.
+    /// The largest of the voters' quotas, if all that answer tell theirs.
     pub(super) quota: Option<i64>,
 }
 
@@ -53,17 +53,32 @@ impl Trial {
             self.shadow.set_voters_version(lowest.filter(|_| !survey.has_caught_up).cloned());
             self.survey.replace(survey);
             self.save();
-            tokio::time::sleep(self.interval).await;
+            tokio::time::sleep(self.options.interval).await;
         }
     }
 
     async fn ask(&self, address: &Address, hashed: &mut i64) -> Result<VoterAnswer, Status> {
         let voter = self.voters.connect(address).await?;
-        let status = voter.status_in(self.cluster_id()).await?;
+        let status = self.checked_status(&voter).await?;
         self.compare_hashes(&voter, hashed).await?;
         let metrics = voter.metrics().await;
         let members = voter.member_list(pb::MemberListRequest::default()).await?.members;
         Ok(VoterAnswer { url: voter.url, status, members, metrics })
+    }
+
+    /// A voter may lag behind the shadow, but no longer after a linearizable call.
+    async fn checked_status(&self, voter: &Voter<'_>) -> Result<pb::StatusResponse, Status> {
+        let own = self.member.handle().status();
+        let is_behind =
+            |it: &pb::StatusResponse| it.raft_index < own.commit.0 || it.raft_term < own.term.0;
+        let status = voter.status_in(self.cluster_id()).await?;
+        if is_behind(&status)
+            && voter.member_list(pb::MemberListRequest { linearizable: true }).await.is_ok()
+            && is_behind(&voter.status_in(self.cluster_id()).await?)
+        {
+            self.fall_silent();
+        }
+        Ok(status)
     }
 
     async fn sum_up(&self, answers: &[Result<VoterAnswer, String>]) -> ClusterSurvey {
@@ -79,6 +94,10 @@ impl Trial {
             lag_entries: commit.max(own.commit.0).saturating_sub(own.applied.0),
         };
         let view = handle.read().await;
+        let lists_shadow_as_voter =
+            voters().flat_map(|it| &it.members).any(|it| it.id == own.id.0 && !it.is_learner);
+        self.step(TrialEvent::Surveyed { lists_shadow_as_voter });
+        let stated_quota = self.options.is_quota_stated.then_some(self.config.node.quota_bytes);
         // One voter that disagrees may only lag.
         let is_outvoted =
             |view| voters().count() > 0 && !voters().any(|it| it.has_members_of(view));
@@ -87,10 +106,9 @@ impl Trial {
             errors: answers.iter().filter_map(|it| it.as_ref().err().cloned()).collect(),
             has_caught_up: view.is_ok(),
             has_other_members: view.as_ref().is_ok_and(is_outvoted),
-            lists_shadow_as_voter: voters()
-                .flat_map(|it| &it.members)
-                .any(|it| it.id == own.id.0 && !it.is_learner),
-            quota: voters().filter_map(|it| quota(&it.metrics)).max(),
+            quota: voters().try_fold(0, |most, it| {
+                Some(quota(&it.status, &it.metrics).or(stated_quota)?.max(most))
+            }),
         }
     }
 

@@ -4,13 +4,13 @@ use super::record::{RecordFile, TrialRecord, unix_seconds};
 use super::survey::ClusterSurvey;
 use super::voters::{Voters, leads};
 use futures_util::future::select_ok;
-use keel_core::shadow::{SNAPSHOT_PERIOD, SNAPSHOTS_MAX, snapshot_delay};
+use keel_core::shadow::{ClientAccess, ShadowTrial, TrialEvent, VoterFacts};
 use keel_host::Logger;
 use keel_process::FreezeGuard;
 use keel_server::Config;
 use keel_server::api::shadow::{Shadow, ShadowEvent, ShadowMember};
 use keel_tools::exit::ExitError;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -24,13 +24,22 @@ const ROOM_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the process may be frozen during a snapshot. The leader would wait for ever.
 const FREEZE_MAX: Duration = Duration::from_secs(15);
 
+/// What the flags say beyond the member's configuration.
+pub(super) struct TrialOptions {
+    pub(super) interval: Duration,
+    /// What clients need at the shadow's own ports.
+    pub(super) access: ClientAccess,
+    /// Whether the operator has named a quota, which then counts for voters that tell none.
+    pub(super) is_quota_stated: bool,
+}
+
 /// What the tasks of that thread share.
 pub(super) struct Trial {
     pub(super) config: Config,
     pub(super) shadow: Shadow,
     pub(super) member: ShadowMember,
     pub(super) voters: Voters,
-    pub(super) interval: Duration,
+    pub(super) options: TrialOptions,
     pub(super) logger: Logger,
     pub(super) started: Instant,
     pub(super) record: RefCell<TrialRecord>,
@@ -38,20 +47,24 @@ pub(super) struct Trial {
     pub(super) survey: RefCell<ClusterSurvey>,
     /// Why the last page of keys was not compared.
     pub(super) comparison_error: RefCell<Option<String>>,
-    /// Until when the shadow ignores its leader, and why.
-    pub(super) pause: RefCell<Option<(Instant, String)>>,
+    pub(super) rules: RefCell<ShadowTrial>,
+    /// Whether the rules have paused the shadow. It also pauses by itself, until they have decided.
+    is_silent: Cell<bool>,
 }
 
 pub(super) fn spawn(
     config: Config,
     voters: Voters,
     mut record: TrialRecord,
-    interval: Duration,
+    options: TrialOptions,
     logger: Logger,
 ) -> Result<Shadow, ExitError> {
     let ((shadow, mut events), executor) = (Shadow::new(), keel_process::executor()?);
     let (link, file) = (shadow.clone(), RecordFile::of(&config.data_dir));
     record.counts.starts += 1;
+    if record.is_ahead_of_voters {
+        shadow.pause();
+    }
     thread::Builder::new().name(String::from("keel-shadow")).spawn(move || {
         // This thread holds a sender, so only a promotion ends the events.
         if let Some(ShadowEvent::Started(member)) = events.blocking_recv() {
@@ -60,13 +73,14 @@ pub(super) fn spawn(
                 shadow: shadow.clone(),
                 member,
                 voters,
-                interval,
+                rules: RefCell::new(ShadowTrial::new(options.interval)),
+                options,
                 logger: logger.clone(),
                 started: Instant::now(),
                 record: RefCell::new(record),
                 survey: RefCell::default(),
                 comparison_error: RefCell::default(),
-                pause: RefCell::default(),
+                is_silent: Cell::new(false),
             };
             LocalSet::new().block_on(&executor, Rc::new(trial).run(events));
         }
@@ -82,6 +96,9 @@ pub(super) fn spawn(
 
 impl Trial {
     async fn run(self: Rc<Self>, events: UnboundedReceiver<ShadowEvent>) {
+        if self.record.borrow().is_ahead_of_voters {
+            self.step(TrialEvent::AheadOfVoters);
+        }
         tokio::select! {
             biased;
             () = self.follow_until_promoted(events) => {}
@@ -92,22 +109,22 @@ impl Trial {
 
     async fn follow_until_promoted(self: &Rc<Self>, mut events: UnboundedReceiver<ShadowEvent>) {
         loop {
-            let is_over =
-                |(until, _): &mut (Instant, String)| *until <= Instant::now() || self.is_needed();
-            if self.pause.borrow_mut().take_if(is_over).is_some() {
-                self.shadow.resume();
-            }
+            self.follow_rules();
             self.publish();
-            let Ok(Some(event)) = timeout(self.interval, events.recv()).await else { continue };
+            let Ok(Some(event)) = timeout(self.options.interval, events.recv()).await else {
+                continue;
+            };
             match event {
                 ShadowEvent::SnapshotOffered(answer) => self.answer_offer(answer).await,
                 ShadowEvent::V2Data(path) => self.update(|record| record.v2_path = path),
-                ShadowEvent::Skipped(count) => {
-                    self.update(|record| record.entries_skipped += count)
-                }
+                ShadowEvent::Skipped { entries, revision } => self.update(|record| {
+                    record.entries_skipped += entries;
+                    record.snapshot_revision = revision;
+                }),
+                ShadowEvent::Contradicted => self.fall_silent(),
                 ShadowEvent::Unreadable(why) => {
                     self.update(|record| record.unreadable_entry = Some(why));
-                    self.pause_for(SNAPSHOT_PERIOD, String::from("it cannot apply an entry"));
+                    self.step(TrialEvent::UnreadableEntry);
                 }
                 ShadowEvent::Promoted => return,
                 ShadowEvent::Started(_) => unreachable!("a member starts once"),
@@ -115,10 +132,33 @@ impl Trial {
         }
     }
 
-    /// Whether the shadow was promoted, and can catch up to learn it. The quorum may depend on that.
-    fn is_needed(&self) -> bool {
-        self.survey.borrow().lists_shadow_as_voter
-            && self.record.borrow().unreadable_entry.is_none()
+    pub(super) fn now(&self) -> keel_core::Instant {
+        keel_core::Instant(0).after(self.started.elapsed())
+    }
+
+    pub(super) fn step(&self, event: TrialEvent) {
+        self.rules.borrow_mut().step(self.now(), event);
+        self.follow_rules();
+    }
+
+    fn follow_rules(&self) {
+        let rules = self.rules.borrow();
+        let silence = rules.silence(self.now());
+        match (self.is_silent.replace(silence.is_some()), silence) {
+            (false, Some(why)) => {
+                self.shadow.pause();
+                self.logger
+                    .warn("the shadow pauses, to spare the leader", &[("reason", why.into())]);
+            }
+            (true, None) => self.shadow.resume(),
+            _ => {}
+        }
+    }
+
+    /// The voters have lost entries. That lasts for the rest of the trial.
+    pub(super) fn fall_silent(&self) {
+        self.step(TrialEvent::AheadOfVoters);
+        self.update(|record| record.is_ahead_of_voters = true);
     }
 
     async fn answer_offer(self: &Rc<Self>, answer: oneshot::Sender<oneshot::Receiver<()>>) {
@@ -126,10 +166,9 @@ impl Trial {
             let fields = [("error", error.to_string().into())];
             self.logger.warn("no timer guards this snapshot: do not suspend the shadow", &fields);
         });
-        if let Err((length, why)) = self.admit_snapshot().await
-            && !self.is_needed()
-        {
-            return self.pause_for(length, why);
+        self.offer_snapshot(self.leader().await.as_ref());
+        if self.is_silent.get() {
+            return;
         }
         self.shadow.resume();
         let (permit, revoked) = oneshot::channel();
@@ -145,55 +184,41 @@ impl Trial {
     /// Revokes the permit of a transfer that takes the leader near its quota.
     async fn supervise_snapshot(&self, mut permit: oneshot::Sender<()>) {
         while timeout(ROOM_INTERVAL, permit.closed()).await.is_err() {
-            if matches!(self.check_leaders_room().await, Some(Err(_))) && !self.is_needed() {
+            if self.leader().await.is_some_and(|it| self.rules.borrow().ends_snapshot(&it)) {
                 return;
             }
         }
     }
 
     /// `None` if no leader answers.
-    async fn check_leaders_room(&self) -> Option<Result<(), String>> {
+    async fn leader(&self) -> Option<VoterFacts> {
         let checks = self.voters.addresses.iter().map(|address| {
             Box::pin(async move {
                 let voter = self.voters.connect(address).await.map_err(drop)?;
                 let status = voter.status_in(self.cluster_id()).await.map_err(drop)?;
-                if leads(&status) { Ok(voter.check_room(&status).await) } else { Err(()) }
+                if leads(&status) { Ok(voter.facts(&status, &self.config).await) } else { Err(()) }
             })
         });
         Some(select_ok(checks).await.ok()?.0)
     }
 
-    /// Counts a snapshot before it begins, since it may end the process. The error is the pause in its place.
-    async fn admit_snapshot(&self) -> Result<(), (Duration, String)> {
-        let unknown =
-            || Err(String::from("it needs a snapshot, and no leader answers at --shadow-of"));
-        self.check_leaders_room()
-            .await
-            .unwrap_or_else(unknown)
-            .map_err(|why| (self.interval, why))?;
-        let (mut record, now) = (self.record.borrow().clone(), unix_seconds());
-        let delay = snapshot_delay(&record.snapshots_begun, now);
-        if !delay.is_zero() {
-            let advice = "check its disk, memory and network";
-            return Err((
-                delay,
-                format!("it has needed {SNAPSHOTS_MAX} snapshots in an hour: {advice}"),
-            ));
+    fn offer_snapshot(&self, leader: Option<&VoterFacts>) {
+        let mut record = self.record.borrow().clone();
+        self.rules.borrow_mut().offer_snapshot(
+            self.now(),
+            leader,
+            &mut record.snapshots_begun,
+            unix_seconds(),
+        );
+        self.follow_rules();
+        if self.is_silent.get() {
+            return;
         }
-        if record.snapshots_begun.len() >= SNAPSHOTS_MAX {
-            record.snapshots_begun.remove(0);
-        }
-        record.snapshots_begun.push(now);
         record.counts.snapshots += 1;
-        RecordFile::of(&self.config.data_dir).write(&record).map_err(|why| (self.interval, why))?;
-        self.record.replace(record);
-        Ok(())
-    }
-
-    fn pause_for(&self, length: Duration, why: String) {
-        let fields = [("reason", why.as_str().into()), ("seconds", length.as_secs().into())];
-        self.logger.warn("the shadow pauses, to spare the leader", &fields);
-        self.pause.replace(Some((Instant::now() + length, why)));
+        match RecordFile::of(&self.config.data_dir).write(&record) {
+            Ok(()) => drop(self.record.replace(record)),
+            Err(why) => self.step(TrialEvent::Unrecorded(why)),
+        }
     }
 
     fn update(&self, change: impl FnOnce(&mut TrialRecord)) {

@@ -2,10 +2,12 @@
 
 use crate::server::settings::Settings;
 use hyper::Uri;
+use keel_core::shadow::{ClientAccess, VoterFacts};
 use keel_host::http1;
 use keel_host::text::without_marks;
 use keel_host::tls::go_error_text;
 use keel_runtime_tokio::ClientHost;
+use keel_server::Config;
 use keel_server::links::GrpcConnection;
 use keel_tools::connection::{Address, TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
@@ -27,13 +29,13 @@ use tonic::{Code, Extensions, Request, Response, Status};
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest response, in bytes.
 pub(super) const RESPONSE_MAX: usize = 128 << 20;
-/// The leader's database grows while it sends a snapshot, so only this much of its quota may be in use.
-const QUOTA_PERCENT_MAX: i64 = 80;
 /// More than a password takes in any encoding. The path may name a device by mistake.
 const PASSWORD_FILE_MAX: u64 = 1024;
 
 pub(super) struct Voters {
     pub(super) addresses: Vec<Address>,
+    /// What the shadow needs to reach them.
+    pub(super) access: ClientAccess,
     login: Option<pb::AuthenticateRequest>,
     /// The metadata from the last login. All connections share it, since a login is a write to the log.
     credentials: RefCell<Option<MetadataMap>>,
@@ -55,7 +57,12 @@ impl Voters {
         if addresses.is_empty() {
             return Err(settings.invalid(flag!("shadow-of"), "it names no client URL"));
         }
-        Ok(Voters { addresses, login: login(settings)?, credentials: RefCell::default() })
+        let access = match addresses.iter().any(|it| it.tls.is_some()) {
+            false => ClientAccess::Plain,
+            true if settings.text(flag!("shadow-cert")).is_empty() => ClientAccess::Tls,
+            true => ClientAccess::Certificate,
+        };
+        Ok(Voters { addresses, access, login: login(settings)?, credentials: RefCell::default() })
     }
 
     pub(super) async fn connect(&self, address: &Address) -> Result<Voter<'_>, Status> {
@@ -120,17 +127,14 @@ impl Voter<'_> {
         }
     }
 
-    /// Checks that it can send a snapshot without reaching its quota.
-    pub(super) async fn check_room(&self, status: &pb::StatusResponse) -> Result<(), String> {
-        let quota = quota(&self.metrics().await).unwrap_or(status.db_size_quota);
-        if quota > 0 && status.db_size_in_use > quota / 100 * QUOTA_PERCENT_MAX {
-            return Err(format!(
-                "{} uses over {QUOTA_PERCENT_MAX}% of its quota, and would grow while it sends a \
-                 snapshot: compact, or raise the quota",
-                self.url
-            ));
+    pub(super) async fn facts(&self, status: &pb::StatusResponse, config: &Config) -> VoterFacts {
+        VoterFacts {
+            url: self.url.clone(),
+            version: status.version.clone(),
+            error: status.errors.first().cloned(),
+            bytes_in_use: status.db_size_in_use,
+            quota: quota(status, &self.metrics().await).unwrap_or(config.node.quota_bytes),
         }
-        Ok(())
     }
 
     /// The text of its `/metrics`; empty if they have a port of their own.
@@ -185,7 +189,8 @@ pub(super) fn metric(page: &str, name: &str) -> Option<u64> {
     Some(value.parse::<f64>().ok()? as u64)
 }
 
-/// A member's quota by its metrics, if it has one. The status of etcd 3.5 lacks it.
-pub(super) fn quota(metrics: &str) -> Option<i64> {
-    metric(metrics, "etcd_server_quota_backend_bytes").map(u64::cast_signed).filter(|it| *it > 0)
+/// A member's quota, if it tells. Only the metrics of etcd 3.5 have it, and they may have a port of their own.
+pub(super) fn quota(status: &pb::StatusResponse, metrics: &str) -> Option<i64> {
+    let stated = Some(status.db_size_quota).filter(|it| *it != 0);
+    metric(metrics, "etcd_server_quota_backend_bytes").map(u64::cast_signed).or(stated)
 }

@@ -6,9 +6,10 @@ use keel_testing::calls::{UNTIL_CAUGHT_UP, ask, call, get, get_request, put};
 use keel_testing::certificates::Authority;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::http::{http_exchange, http_get};
-use keel_testing::server::{Launch, Server, alone, free_addr};
+use keel_testing::server::{Launch, Server, Signal, alone, free_addr};
+use keel_testing::tool::Tool;
 use keel_testing::wait::{such_that, until};
-use keel_testing::{ours, strs};
+use keel_testing::{assert_contains, ours, strs};
 use keel_wire::messages::pb::{etcdserverpb as pb, raftpb};
 use keel_wire::messages::shadow::{REPORT_PATH, ShadowReport, ShadowVerdict};
 use prost::Message;
@@ -37,7 +38,10 @@ async fn report(
     .await
 }
 
-async fn ready(shadow: &Server) -> ShadowReport {
+/// The verdict needs a write that no snapshot has covered.
+async fn ready(etcd: &Server, shadow: &Server) -> ShadowReport {
+    report(shadow, "it has compared all keys", |it| it.counts.passes > 0).await;
+    put(etcd.endpoint(), "applied", "value").await;
     report(shadow, "the verdict is ready", |it| it.verdict == ShadowVerdict::Ready).await
 }
 
@@ -110,10 +114,10 @@ fn a_shadow_reports_a_difference_of_which_etcd_never_hears() {
         let revision = put(etcd.endpoint(), "planted", "original").await;
         let rollback = format!("--etcd-rollback={minor}");
         let mut shadow = Server::spawn(shadow_of(&etcd, dir.path()).with_flags(&[rollback]));
-        let id = ready(&shadow).await.member_id;
+        let id = ready(&etcd, &shadow).await.member_id;
         compact_until(&etcd, &shadow, |it| it.counts.hashes_compared).await;
         etcd.wait_for_log("successfully checked hash on whole cluster").await;
-        ready(&shadow).await;
+        ready(&etcd, &shadow).await;
         let read = pb::RangeRequest { serializable: true, ..get_request("planted") };
         assert!(call(shadow.endpoint(), &read).await.is_err(), "it serves no application");
         assert!(shadow.page("/health").contains("SHADOW"));
@@ -136,6 +140,8 @@ fn a_shadow_reports_a_difference_of_which_etcd_never_hears() {
         etcd.wait_for_page("/version", &format!(r#""etcdcluster":"{minor}.0""#)).await;
         etcd.ctl().ok(&["member", "remove", &id]);
         shadow.ended().await;
+        files::remove_dir_all(shadow.data_dir().join("member"));
+        assert_contains(&shadow.respawn().refusal().await, "was removed");
     });
 }
 
@@ -150,6 +156,7 @@ fn a_shadow_makes_no_voter_hash_and_becomes_a_member_in_place() {
         let alias = etcd.peer().replace("127.0.0.1", "http://localhost");
         for (flag, line) in [
             (String::from("--shadow-dry-run"), "a shadow can join. A shadow takes a learner slot"),
+            (String::from("--wal-dir=/dev/null/log"), "--wal-dir"),
             (String::from("--self-repair"), "cannot be used with --shadow-of"),
             (format!("--data-dir={}", etcd.data_dir().display()), "belongs to a member"),
             (format!("--initial-advertise-peer-urls={alias}"), "would not lead the voters"),
@@ -157,6 +164,9 @@ fn a_shadow_makes_no_voter_hash_and_becomes_a_member_in_place() {
             let log = Server::spawn(launch.clone().with_flags(&[flag])).refusal().await;
             assert!(log.contains(line), "{log}");
         }
+        put(etcd.endpoint(), "k3s/apiaddresses", "").await;
+        assert_contains(&Server::spawn(launch.clone()).refusal().await, "would promote");
+        etcd.ctl().ok("del k3s/apiaddresses");
         assert_eq!(members().await.len(), 1);
 
         // More than a page.
@@ -164,14 +174,14 @@ fn a_shadow_makes_no_voter_hash_and_becomes_a_member_in_place() {
             put(etcd.endpoint(), key, &"v".repeat(500_000)).await;
         }
         let mut shadow = Server::spawn(launch.clone());
-        let id = ready(&shadow).await.member_id;
+        let id = ready(&etcd, &shadow).await.member_id;
         compact_until(&etcd, &shadow, |it| it.counts.hashes_compared).await;
         assert!(etcd.page("/metrics").contains("etcd_mvcc_hash_rev_duration_seconds_count 0"));
         assert_eq!(members().await.iter().flat_map(|it| &it.client_ur_ls).count(), 1);
         shadow.launch.extra.clear();
         assert!(shadow.respawn().refusal().await.contains("belongs to a shadow"));
         shadow.launch = launch.clone();
-        ready(shadow.respawn()).await;
+        ready(&etcd, shadow.respawn()).await;
 
         etcd.ctl().retry(&["member", "promote", &id], UNTIL_CAUGHT_UP);
         shadow.wait_for_log("the shadow was promoted").await;
@@ -202,7 +212,7 @@ fn a_shadow_disowns_no_voter_and_limits_snapshots_across_restarts() {
         let dir = temp_dir();
         let etcd = start("etcd", &release.etcd, dir.path(), &[]).await;
         let mut shadow = Server::spawn(shadow_of(&etcd, dir.path()));
-        ready(&shadow).await;
+        ready(&etcd, &shadow).await;
         let headers = peer_headers(&etcd).await;
         let stray = raftpb::Message { to: Some(1), ..Default::default() }.encode_to_vec();
         let response = post(shadow.peer(), "/raft", &headers, &String::from_utf8_lossy(&stray));
@@ -213,12 +223,12 @@ fn a_shadow_disowns_no_voter_and_limits_snapshots_across_restarts() {
         until("no draft is in the way", async || fs::create_dir(&draft).is_ok()).await;
         assert!(post(shadow.peer(), "/raft/snapshot", &headers, "").starts_with("HTTP/1.1 503"));
         files::remove_dir_all(draft);
-        let passes = ready(&shadow).await.counts.passes;
+        let passes = ready(&etcd, &shadow).await.counts.passes;
         let later = report(&shadow, "it goes on", |it| it.counts.passes > passes).await;
         assert_eq!(later.counts.snapshots, 0);
 
         for status in ["400", "400", "400", "503"] {
-            ready(shadow.respawn()).await;
+            ready(&etcd, shadow.respawn()).await;
             let response = post(shadow.peer(), "/raft/snapshot", &headers, "");
             assert_eq!(response.split(' ').nth(1), Some(status), "{response}");
         }
@@ -229,7 +239,6 @@ fn a_shadow_disowns_no_voter_and_limits_snapshots_across_restarts() {
 #[test]
 #[cfg(target_os = "linux")]
 fn a_shadow_that_freezes_during_a_snapshot_is_killed() {
-    use rustix::process::Signal;
     use std::io::Write;
     use std::net::TcpStream;
     use std::os::unix::process::ExitStatusExt;
@@ -238,7 +247,7 @@ fn a_shadow_that_freezes_during_a_snapshot_is_killed() {
         let dir = temp_dir();
         let etcd = start("etcd", &release.etcd, dir.path(), &[]).await;
         let mut shadow = Server::spawn(shadow_of(&etcd, dir.path()));
-        ready(&shadow).await;
+        ready(&etcd, &shadow).await;
         let headers = peer_headers(&etcd).await + "Host: shadow\r\nContent-Length: 1000\r\n";
         let mut transfer = TcpStream::connect(shadow.peer()).expect("it listens");
         write!(transfer, "POST /raft/snapshot HTTP/1.1\r\n{headers}\r\n").expect("it reads");
@@ -260,7 +269,7 @@ fn a_shadow_is_silent_while_the_leader_cannot_dial_it() {
         assert!(found.waiting_for[0].starts_with("a leader to connect"), "{found:?}");
         assert!(!etcd.page("/metrics").contains("etcd_network_snapshot_send_failures{"));
         shadow.launch.extra.pop();
-        ready(shadow.respawn()).await;
+        ready(&etcd, shadow.respawn()).await;
     });
 }
 
@@ -270,7 +279,7 @@ fn a_shadow_takes_no_snapshot_from_a_leader_near_its_quota() {
         let dir = temp_dir();
         let mut etcd = start("etcd", &release.etcd, dir.path(), &small("3.7")).await;
         let mut shadow = Server::spawn(shadow_of(&etcd, dir.path()));
-        ready(&shadow).await;
+        ready(&etcd, &shadow).await;
         shadow.kill();
         outrun_log(&etcd).await;
         outrun_log(&etcd).await;
@@ -279,12 +288,12 @@ fn a_shadow_takes_no_snapshot_from_a_leader_near_its_quota() {
         shadow.respawn().wait_for_page(REPORT_PATH, "over 80% of its quota").await;
         etcd.launch.extra.pop();
         etcd.restart().await;
-        assert!(ready(&shadow).await.counts.snapshots > 0);
+        assert!(ready(&etcd, &shadow).await.counts.snapshots > 0);
     });
 }
 
 #[test]
-fn a_shadow_joins_with_tls_and_a_password() {
+fn a_shadow_joins_with_tls_and_a_password_but_is_not_ready_with_an_open_port() {
     with_peers(async |release| {
         let (dir, secure) = (temp_dir(), format!("https://{}", free_addr()));
         let authority = Authority::new(dir.path(), "authority");
@@ -302,17 +311,18 @@ fn a_shadow_joins_with_tls_and_a_password() {
         for command in ["put key value", "user add root:secret", "auth enable"] {
             etcd.ctl().args("--command-timeout=60s").ok(command);
         }
-        let mut launch = shadow_of(&etcd, dir.path()).with_flags(&peer_flags).with_flags(&[
-            format!("--shadow-of={secure}"),
-            format!("--shadow-cert={cert}"),
-            format!("--shadow-key={key}"),
-            format!("--shadow-cacert={ca}"),
-        ]);
+        let mut launch = shadow_of(&etcd, dir.path())
+            .with_flags(&peer_flags)
+            .with_flags(&[format!("--shadow-of={secure}"), format!("--shadow-cacert={ca}")]);
+        assert_contains(&Server::spawn(launch.clone()).refusal().await, "certificate");
+        launch.add_flags(&[format!("--shadow-cert={cert}"), format!("--shadow-key={key}")]);
         assert!(Server::spawn(launch.clone()).refusal().await.contains("root's access"));
         let password = dir.path().join("password");
         fs::write(&password, "secret\n").expect("there is room");
         launch.add_flags(&[format!("--shadow-password-file={}", password.display())]);
-        assert!(ready(&Server::spawn(launch)).await.counts.keys_compared > 0);
+        let shadow = Server::spawn(launch);
+        let found = report(&shadow, "it compares keys", |it| it.counts.keys_compared > 0).await;
+        assert!(matches!(&found.blockers[..], [only] if only.contains("more open")), "{found:?}");
     });
 }
 
@@ -335,5 +345,30 @@ fn a_shadow_reports_v2_data_and_outlives_a_v2_write() {
             http_get(shadow.peer(), "/version").is_some_and(|it| it.contains(r#"server":"3.5."#))
         })
         .await;
+    });
+}
+
+#[test]
+fn a_shadow_falls_silent_for_good_beside_a_restored_voter() {
+    with_each_release(async |release, _| {
+        let dir = temp_dir();
+        let mut etcd = start("etcd", &release.etcd, dir.path(), &[]).await;
+        let mut shadow = Server::spawn(shadow_of(&etcd, dir.path()));
+        ready(&etcd, &shadow).await;
+        let copy = dir.path().join("copy");
+        etcd.signal(Signal::STOP);
+        Tool::new("cp").args("-R").ok(&[etcd.data_dir(), copy.clone()]);
+        etcd.signal(Signal::CONT);
+        outrun_log(&etcd).await;
+        report(&shadow, "it has the writes", |it| it.entries_applied > 100).await;
+        etcd.kill();
+        files::remove_dir_all(etcd.data_dir());
+        fs::rename(copy, etcd.data_dir()).expect("its place is free");
+        etcd.revive().await;
+        for _ in 0..2 {
+            shadow.wait_for_page(REPORT_PATH, "the voters lack entries").await;
+            outrun_log(&etcd).await;
+            shadow.respawn();
+        }
     });
 }

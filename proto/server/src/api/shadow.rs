@@ -32,8 +32,10 @@ pub enum ShadowEvent {
     SnapshotOffered(oneshot::Sender<oneshot::Receiver<()>>),
     /// A snapshot has data of the v2 API at this path, or none.
     V2Data(Option<String>),
-    /// A snapshot has taken the place of so many entries.
-    Skipped(u64),
+    /// A snapshot at this revision has taken the place of so many entries.
+    Skipped { entries: u64, revision: i64 },
+    /// It has paused, because the leader contradicts a committed entry.
+    Contradicted,
     /// It has paused at an entry that it cannot apply, for this reason.
     Unreadable(String),
     /// It is an ordinary member from now on.
@@ -80,6 +82,10 @@ impl Shadow {
 
     pub(crate) fn voters_version(&self) -> Option<String> {
         self.0.voters_version.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub fn pause(&self) {
+        self.0.is_paused.store(true, SeqCst);
     }
 
     /// Ends a pause.

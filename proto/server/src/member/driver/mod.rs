@@ -447,6 +447,7 @@ impl<H: Host> Driver<H> {
                             self.shutdown
                                 .abandon_files(QuarantineReason::Diverged, Failure::new(line));
                         }
+                        Note::LogDiverged { .. } => self.silence_shadow(),
                         Note::Published => self.publisher.set_listed(),
                         _ => {}
                     }

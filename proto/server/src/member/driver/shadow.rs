@@ -17,6 +17,12 @@ impl<H> Driver<H> {
         }
     }
 
+    pub(super) fn silence_shadow(&self) {
+        if let Some(shadow) = &self.shadow {
+            shadow.pause_for(ShadowEvent::Contradicted);
+        }
+    }
+
     /// Shows an event to the trial, if there is one. Returns whether the event ends there.
     pub(super) fn is_taken_by_shadow(&self, input: &PeerInput) -> bool {
         let Some(shadow) = &self.shadow else { return false };
@@ -31,8 +37,8 @@ impl<H> Driver<H> {
                 true
             }
             PeerInput::SnapshotReceived { state, .. } => {
-                let skipped = state.index.0.saturating_sub(self.node.status().applied.0);
-                shadow.tell(ShadowEvent::Skipped(skipped));
+                let entries = state.index.0.saturating_sub(self.node.status().applied.0);
+                shadow.tell(ShadowEvent::Skipped { entries, revision: state.store.revision() });
                 false
             }
             _ => false,

@@ -3,8 +3,19 @@
 //! It proposes nothing, not even its name and client URLs. So it raises no alarm, and no client discovers it. While
 //! it cannot take entries it is silent (`raft/shadow.rs`). A promotion makes it an ordinary member.
 //!
-//! The rules here limit its snapshots. While etcd sends one, it keeps its log in memory and reuses no page of its
+//! Its driver only asks the voters, and passes on what they say. [`check_voter`] decides whether it may join, and
+//! [`ShadowTrial`] when it pauses and what its verdict is.
+//!
+//! The rules in this file limit its snapshots. While etcd sends one, it keeps its log in memory and reuses no page of its
 //! database. It has no timeout for that, and repeats a failed transfer at once.
+
+mod admission;
+mod trial;
+mod verdict;
+
+pub use admission::{PROMOTERS, VoterFacts, check_voter};
+pub use trial::{ShadowTrial, TrialEvent};
+pub use verdict::{ClientAccess, Findings, Observations};
 
 use core::time::Duration;
 
