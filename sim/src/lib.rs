@@ -14,7 +14,8 @@
 //! ```
 //!
 //! Apart from that, `recording` replays the recording of a production member's flight recorder on a
-//! developer's machine, and `real` runs a scenario on processes of keel and etcd.
+//! developer's machine, `real` runs a scenario on processes of keel and etcd, and `turmoil_net` runs one on
+//! turmoil's network. The last two judge the servers from outside, with `black_box`.
 //!
 //! The walk is the fast level: the core's nodes on a message bus, driven as a runtime drives them,
 //! on disks that tear writes and lose what was not synced. It has one thread, one queue ordered by
@@ -27,6 +28,7 @@
 
 mod any_request;
 mod availability;
+mod black_box;
 mod client_model;
 mod compat;
 pub mod coverage;
@@ -55,6 +57,8 @@ pub mod scenario;
 pub mod shrink;
 mod time_limit;
 mod trace;
+#[doc(hidden)]
+pub mod turmoil_net;
 pub mod walk;
 mod watch_model;
 pub mod ways;

@@ -5,24 +5,14 @@ use crate::scenario::Knobs;
 use keel_core::NodeId;
 use keel_core::limits::LEASE_CHECKPOINT_INTERVAL;
 use keel_core::node::{AutoCompaction, Config};
-use keel_server::config::CompactionPace;
-use keel_server::identity::passwords::PasswordThreads;
+use keel_server::config::{CompactionPace, Limits};
+pub(crate) use keel_turmoil::INLINE_PASSWORD_THREADS;
 use std::time::Duration;
 
 /// The id of every simulated cluster.
 pub(crate) const CLUSTER: u64 = 0x6b65_656c;
 
 const FIRST_ID: u64 = 0x9e37_79b9_7f4a_7c7f;
-
-/// Runs password jobs at once, with constant entropy and date, so that equal runs stay equal.
-pub(crate) const INLINE_PASSWORD_THREADS: PasswordThreads = PasswordThreads {
-    run: |job| {
-        job();
-        Ok(())
-    },
-    secret: || Ok([7; 16]),
-    date: || Duration::ZERO,
-};
 
 /// The versions that a compaction processes between two pauses, if it pauses.
 const COMPACTION_BATCH: u64 = 3;
@@ -54,6 +44,20 @@ pub(crate) fn memory_of_start(at: usize, boot: u64, knobs: &Knobs) -> usize {
     match knobs.memory * factor {
         0 => usize::MAX,
         bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
+    }
+}
+
+/// The limits of a whole server's `boot`-th start.
+pub(crate) fn limits_of_start(at: usize, boot: u64, knobs: &Knobs) -> Limits {
+    Limits {
+        keepalive_interval: Duration::from_secs(4),
+        keepalive_timeout: Duration::from_secs(1),
+        watch_progress: Duration::from_millis(500),
+        memory_bytes: match memory_of_start(at, boot, knobs) {
+            usize::MAX => Limits::default().memory_bytes,
+            bytes => bytes,
+        },
+        ..Limits::default()
     }
 }
 

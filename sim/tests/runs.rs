@@ -3,11 +3,11 @@
 //! Without that flag only a sample runs, and the others are reported as ignored. `.ci/suites` runs those.
 //! `REWRITE=1` updates the events in the scenarios of the core; read the difference before you commit it.
 
-use keel_sim::Scenario;
 use keel_sim::coverage::CoveragePoint;
 use keel_sim::explore::explore;
 use keel_sim::mutants::{FAST, Mutation, guards, why_harmless};
 use keel_sim::scenario::{Level, Platform, ScenarioFile};
+use keel_sim::{Scenario, turmoil_net};
 use libtest_mimic::{Arguments, Failed, Trial};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,10 +29,11 @@ const SCENARIOS: [(&str, &str, u64, ScenarioCheck); 6] = [
 ];
 
 /// The name of a group, its number of seeds, how many of them are in the sample, and what each must pass.
-const SEEDS: [(&str, u64, u64, SeedCheck); 6] = [
+const SEEDS: [(&str, u64, u64, SeedCheck); 7] = [
     ("core", 100, 6, |seed| is_clean(Level::Core, seed)),
     ("world", 6, 1, |seed| is_clean(Level::World, seed)),
     ("twins", 24, 1, |nth| is_clean(Level::World, 8 * nth - 1)),
+    ("turmoil", 12, 1, |seed| passes_on_turmoil(&turmoil_net::random_scenario(seed))),
     ("autopilot", 40, 1, |seed| is_clean(Level::Autopilot, seed)),
     ("archive", 20, 2, archive_holds_what_the_cluster_had),
     ("shadow", 5, 1, members_may_join_as_shadows),
@@ -45,6 +46,9 @@ const CHECKS: [(&str, &[&str]); 4] = [
     ("empty", &["--depth=1", "--empty"]),
     ("empty_unnamed", &["--depth=2", "--empty", "--unnamed"]),
 ];
+
+/// Of how many scenarios on turmoil's network one is in the sample.
+const TURMOIL_SAMPLE: u64 = 24;
 
 /// Of how many mutants that few seeds find one is in the sample.
 const MUTANT_SAMPLE: u64 = 8;
@@ -79,6 +83,7 @@ fn main() -> ExitCode {
             Trial::test(&name, move || check(&path)).with_ignored_flag(!is_drawn(&name, sample))
         }));
     }
+    trials.extend(turmoil_trials());
     for (group, count, sample, check) in SEEDS {
         trials.extend((1..=count).map(|seed| {
             let trial = Trial::test(format!("seed::{group}::{seed}"), move || check(seed));
@@ -99,6 +104,32 @@ fn main() -> ExitCode {
         Trial::test(name, move || is_caught(mutant)).with_ignored_flag(!is_sampled)
     }));
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+}
+
+/// All scenarios whose only faults are crashes and partitions.
+fn turmoil_trials() -> Vec<Trial> {
+    let mut trials = Vec::new();
+    for (group, folder) in [("core", ""), ("world", "world"), ("outages", "outages")] {
+        for path in scenarios(folder) {
+            // Whole servers lack some of the core's knobs and actions.
+            let Ok(file) = ScenarioFile::read(&path, Some(Platform::Simulator(Level::World)))
+            else {
+                continue;
+            };
+            if turmoil_net::supports(&file.scenario) && !file.scenario.actions.is_empty() {
+                let name = format!("turmoil::{group}::{}", name_of(&path));
+                let trial = Trial::test(&name, move || passes_on_turmoil(&file.scenario));
+                trials.push(trial.with_ignored_flag(!is_drawn(&name, TURMOIL_SAMPLE)));
+            }
+        }
+    }
+    assert!(trials.len() >= 30, "only {} scenarios run on turmoil's network", trials.len());
+    trials
+}
+
+fn passes_on_turmoil(scenario: &Scenario) -> Verdict {
+    let failure = scenario.expect.failure(turmoil_net::run(scenario).err().as_ref());
+    failure.map_or(Ok(()), |why| Err(format!("{why}\n{scenario}").into()))
 }
 
 /// By the hash of its name, so that nobody picks the easy ones, and a new test displaces no other.

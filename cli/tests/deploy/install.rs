@@ -1,9 +1,9 @@
-//! `cargo install --git`, which does not read `.cargo/config.toml`, gives programs that work.
+//! Builds from a git URL, which do not read `.cargo/config.toml`: the programs, and a user's tests.
 //!
-//! With `KEEL_UNLOCKED=1` it does not read the lock file either. That compiles all dependencies again as soon as the
+//! With `KEEL_UNLOCKED=1` they do not read the lock file either. That compiles all dependencies again as soon as the
 //! registry has a newer version of a basic one.
 
-use keel_testing::builds::{install, workspace};
+use keel_testing::builds::{forget_own_crates, install, workspace};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::runtimes;
 use keel_testing::server::Server;
@@ -30,6 +30,35 @@ fn an_installed_server_puts_and_gets_on_each_runtime() {
         assert_eq!(etcdctl.ok("put greeting hello"), "OK\n", "{runtime}");
         assert_eq!(etcdctl.ok("get greeting"), "greeting\nhello\n", "{runtime}");
     }
+}
+
+#[test]
+fn a_crate_outside_simulates_members_as_the_manual_says() {
+    let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join("dependent");
+    let (repository, target, outside) = (kept.join("repository"), kept.join("target"), temp_dir());
+    commit_sources(&repository);
+    let manual = files::read_to_string(workspace().join("docs/applications/testing.md"));
+    let block = |language| manual.split("```").find_map(|it| it.strip_prefix(language)).unwrap();
+    let dependencies = block("toml\n").replace("/path/to/keel", repository.to_str().unwrap());
+    let package = "[package]\nname = 'user'\nedition = '2024'\n[lib]\npath = 'lib.rs'\n";
+    let write = |name, text: &str| fs::write(outside.path().join(name), text).unwrap();
+    write("Cargo.toml", &format!("{package}[profile.dev]\ndebug = false\n{dependencies}"));
+    write("lib.rs", block("rust\n"));
+    if std::env::var_os("KEEL_UNLOCKED").is_none() {
+        write("Cargo.lock", &files::read_to_string(workspace().join("Cargo.lock")));
+    }
+    let cargo = |args: &[&str]| {
+        let mut cargo = Command::new("nice");
+        cargo.args(["-n", "19", env!("CARGO")]).args(args).current_dir(&outside);
+        ToolOutput::of(cargo.env("CARGO_TARGET_DIR", &target)).ok()
+    };
+
+    let tree = cargo(&["tree", "--prefix=none"]);
+    for heavy in ["glommio", "jemalloc", "object_store"] {
+        assert!(!tree.contains(heavy), "users would compile {heavy}");
+    }
+    forget_own_crates(&target.join("debug"));
+    assert!(cargo(&["test", "--lib"]).contains("ok. 1 passed"));
 }
 
 /// Makes a repository of the sources as they are now, committed or not.

@@ -1,9 +1,11 @@
 //! How gRPC clients reach the members.
 
-use super::cluster::{POLL_INTERVAL, RealCluster};
+use super::cluster::RealCluster;
+use crate::Violation;
 use crate::availability::Monitor;
-use crate::grpc_client::{Connection, Testbed, Workload, send_call};
-use crate::history::{Call, History, Outcome};
+use crate::black_box::{BlackBox, POLL_INTERVAL};
+use crate::grpc_client::{Testbed, Workload};
+use crate::history::{Call, History};
 use crate::scenario::Knobs;
 use keel_core::Instant;
 use std::cell::RefCell;
@@ -11,11 +13,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
-use tonic::Status;
-
-/// The timeout of requests that are not part of the load.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+use tokio::time::sleep;
 
 #[derive(Clone, Debug)]
 pub(super) enum Route {
@@ -42,20 +40,6 @@ pub(super) struct ClusterAccess {
 }
 
 impl ClusterAccess {
-    /// Makes requests on a new connection, within a timeout.
-    pub(super) async fn request<T>(
-        &self,
-        member: usize,
-        send: impl AsyncFnOnce(Connection) -> Result<T, Status>,
-    ) -> Result<T, Status> {
-        let response = timeout(REQUEST_TIMEOUT, send(Connection::open(self, member).await?)).await;
-        response.map_err(|_| Status::deadline_exceeded("no response"))?
-    }
-
-    pub(super) async fn call(&self, member: usize, call: &Call) -> Result<Outcome, Status> {
-        self.request(member, async |it| send_call(it, call, REQUEST_TIMEOUT).await).await
-    }
-
     /// Waits until a linearizable read succeeds.
     pub(super) async fn until_served(&self, member: usize) {
         while self.call(member, &Call::Get { key: String::from("probe") }).await.is_err() {
@@ -111,5 +95,19 @@ impl Testbed for ClusterAccess {
 
     fn workload(&self) -> &Workload {
         &self.cluster.workload
+    }
+}
+
+impl BlackBox for ClusterAccess {
+    fn report(&self, violation: Violation) {
+        self.cluster.report(violation);
+    }
+
+    async fn until_running(&self, member: usize) {
+        self.cluster.until(|| self.cluster.runs(member)).await;
+    }
+
+    fn on_witnessed(&self, revision: i64) {
+        self.cluster.witnessed.set(Some(revision));
     }
 }

@@ -6,6 +6,7 @@ use super::member::{RealMember, Seat};
 use super::{RealRun, actions, relay};
 use crate::Violation;
 use crate::availability::Monitor;
+use crate::black_box::POLL_INTERVAL;
 use crate::faults::MemberFaults;
 use crate::grpc_client::Workload;
 use crate::history::History;
@@ -23,7 +24,6 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
 
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 /// The time for a start, besides its elections.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);

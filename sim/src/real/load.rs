@@ -1,24 +1,12 @@
 //! A run under the scenario's own load: clients, sessions and watchers.
 
 use super::access::{LoadRoutes, Route};
-use super::checks::Evidence;
 use super::cluster::RealCluster;
-use super::witness::{self, Witness};
-use super::{GoClient, RealReport, actions, recovery, watcher};
+use super::{GoClient, RealReport, actions, recovery};
 use crate::Violation;
-use crate::grpc_client::{LoadClient, run_session};
-use crate::watch_model::WatchModel;
-use std::cell::{Cell, RefCell};
+use crate::black_box::{BlackBoxLoad, FinalStore, LoadAccess};
 use std::io;
 use std::rc::Rc;
-
-/// What the running clients have seen so far.
-pub(super) struct RealLoad {
-    pub(super) witness: Rc<RefCell<Witness>>,
-    pub(super) watchers: Vec<Rc<RefCell<WatchModel>>>,
-    /// Each client's successful operations since the faults ended.
-    pub(super) successes: Vec<Rc<Cell<u64>>>,
-}
 
 pub(super) async fn measure(
     cluster: &Rc<RealCluster>,
@@ -34,10 +22,10 @@ pub(super) async fn measure(
         None => LoadRoutes { clients: Route::Relay, sessions: Route::Relay },
     };
     cluster.start_clock();
-    let load = RealLoad::start(cluster, &routes);
+    let load = start(cluster, routes);
     actions::play(Rc::clone(cluster)).await?;
     let stores = recovery::wait(cluster, &load).await;
-    let violation = load.check(cluster, stores).err();
+    let violation = check(cluster, &load, stores).err();
     cluster.log(&violation.as_ref().map_or(String::from("ok"), |it| format!("broken {it}")));
     Ok(RealReport {
         violation,
@@ -45,61 +33,34 @@ pub(super) async fn measure(
         exits: cluster.exits.get(),
         peak_memory: cluster.peak_memory.get(),
         peak_disk: cluster.peak_disk.get(),
-        has_unseen_revisions: load.witness.borrow().has_gaps(),
+        has_unseen_revisions: load.has_unseen_revisions(),
     })
 }
 
-impl RealLoad {
-    fn start(cluster: &Rc<RealCluster>, routes: &LoadRoutes) -> RealLoad {
-        let (knobs, witness) = (cluster.knobs(), Rc::default());
-        for at in 0..cluster.members.len() {
-            spawn(cluster, witness::follow(cluster.access(Route::Direct), at, Rc::clone(&witness)));
-        }
-        for number in 0..knobs.sessions as usize {
-            spawn(cluster, run_session(cluster.access(routes.sessions.clone()), number));
-        }
-        let client = |number| {
-            let client = LoadClient::new(cluster.access(routes.clients.clone()), number);
-            let successes = client.successes();
-            spawn(cluster, client.run());
-            successes
-        };
-        let watcher = |number| {
-            let model = Rc::new(RefCell::new(WatchModel::new(knobs.seed, number)));
-            spawn(cluster, watcher::run(cluster.access(Route::Relay), Rc::clone(&model)));
-            model
-        };
-        RealLoad {
-            witness,
-            watchers: (0..knobs.watchers).map(watcher).collect(),
-            successes: (0..knobs.clients as usize).map(client).collect(),
-        }
+fn start(cluster: &Rc<RealCluster>, routes: LoadRoutes) -> BlackBoxLoad {
+    let (load, tasks) = BlackBoxLoad::new(&LoadAccess {
+        clients: cluster.access(routes.clients),
+        sessions: cluster.access(routes.sessions),
+        watchers: cluster.access(Route::Relay),
+    });
+    for task in load.witnesses(&cluster.access(Route::Direct)).into_iter().chain(tasks) {
+        cluster.spawn(async {
+            task.await;
+            Ok(())
+        });
     }
-
-    /// Safety comes first, then the recovery, then availability.
-    fn check(
-        &self,
-        cluster: &RealCluster,
-        stores: Result<Vec<recovery::FinalStore>, Violation>,
-    ) -> Result<(), Violation> {
-        cluster.violation.get().cloned().map_or(Ok(()), Err)?;
-        let evidence = Evidence {
-            history: cluster.history.take(),
-            witness: &self.witness.borrow(),
-            watches: self.watchers.iter().map(|it| it.borrow().current_watch.clone()).collect(),
-            stores: stores.as_deref().unwrap_or_default(),
-            has_auto_compaction: !cluster.knobs().retention.is_zero()
-                || cluster.run.flags.set_auto_compaction(),
-        };
-        evidence.check()?;
-        stores?;
-        cluster.monitor.borrow().check()
-    }
+    load
 }
 
-fn spawn(cluster: &RealCluster, client: impl Future<Output = ()> + 'static) {
-    cluster.spawn(async {
-        client.await;
-        Ok(())
-    });
+/// Availability comes last.
+fn check(
+    cluster: &RealCluster,
+    load: &BlackBoxLoad,
+    stores: Result<Vec<FinalStore>, Violation>,
+) -> Result<(), Violation> {
+    cluster.violation.get().cloned().map_or(Ok(()), Err)?;
+    let has_auto_compaction =
+        !cluster.knobs().retention.is_zero() || cluster.run.flags.set_auto_compaction();
+    load.check(cluster.history.take(), stores, has_auto_compaction)?;
+    cluster.monitor.borrow().check()
 }

@@ -4,14 +4,13 @@
 //!   actions ─► Faults ─┬─► relay: every connection of a peer or a client passes it
 //!      │               └─► host: signals, intercepted syncs, small or frozen file systems
 //!      └─► operator                     │
-//!   load, watcher ─► relay ─► cluster of members ─► witness ─► checks ─► RealReport
+//!   load ──────────► relay ─► cluster of members ─► black_box ─► RealReport
 //! ```
 //!
 //! A run's tasks share one thread and one `LocalSet`. Dropping it ends them, and with them all processes.
 
 mod access;
 mod actions;
-mod checks;
 mod cluster;
 mod go_client;
 mod host;
@@ -23,8 +22,6 @@ mod relay;
 mod server;
 mod server_log;
 mod support;
-mod watcher;
-mod witness;
 
 pub use go_client::GoClient;
 pub use host::freezer::{DiskLayer, FreezableDisk};

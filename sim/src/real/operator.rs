@@ -3,6 +3,7 @@
 use super::access::{ClusterAccess, Route};
 use super::cluster::RealCluster;
 use super::member::Seat;
+use crate::black_box::BlackBox;
 use crate::grpc_client::origin;
 use crate::history::{Call, Outcome};
 use crate::scenario::Action;

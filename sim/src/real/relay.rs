@@ -1,10 +1,11 @@
 //! The network: members advertise the ports of a TCP relay, which delays or withholds their bytes as the
 //! faults of each link and direction demand. Like TCP it never loses a part of a stream.
 
-use super::cluster::{POLL_INTERVAL, RealCluster};
+use super::cluster::RealCluster;
 use super::host::sockets::SocketName;
 use super::member::RelayedPort;
 use super::support::Mechanism;
+use crate::black_box::POLL_INTERVAL;
 use crate::faults::{LinkFaults, SMALL_PACKET_BYTES};
 use crate::link::LinkQueue;
 use crate::random::Random;

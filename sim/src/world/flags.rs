@@ -9,7 +9,7 @@ use keel_core::members::{Cluster, Member};
 use keel_core::planner::FileOptions;
 use keel_server::Config;
 use keel_server::config::{
-    CorruptionChecks, InitialMembership, Limits, Listen, NO_REDIRECTS, RollbackSetting,
+    CorruptionChecks, InitialMembership, Listen, NO_REDIRECTS, RollbackSetting,
 };
 use keel_server::identity::Authentication;
 use keel_server::identity::passwords::{COSTS, Passwords};
@@ -81,16 +81,7 @@ impl Machine {
                 ..FileOptions::default()
             },
             shards: shards(knobs.shards),
-            limits: Limits {
-                keepalive_interval: Duration::from_secs(4),
-                keepalive_timeout: Duration::from_secs(1),
-                watch_progress: Duration::from_millis(500),
-                memory_bytes: match member::memory_of_start(at, self.boots.get(), knobs) {
-                    usize::MAX => Limits::default().memory_bytes,
-                    bytes => bytes,
-                },
-                ..Limits::default()
-            },
+            limits: member::limits_of_start(at, self.boots.get(), knobs),
             drain: Duration::from_secs(1),
             ..Config::new(PathBuf::from(name(at)), node, cluster, authentication)
         }

@@ -73,8 +73,9 @@ fn copy_built_dependencies(built: &Path, to: &Path) {
 }
 
 /// Cargo does not look for changes in its checkouts, and would install the crates of an earlier run.
-fn forget_own_crates(built: &Path) {
-    for entry in fs::read_dir(built.join(".fingerprint")).expect("it was just filled") {
+pub fn forget_own_crates(built: &Path) {
+    // The directory is missing before the first build.
+    for entry in fs::read_dir(built.join(".fingerprint")).into_iter().flatten() {
         let entry = entry.expect("the directory can be listed");
         if entry.file_name().to_string_lossy().starts_with("keel-") {
             fs::remove_dir_all(entry.path()).expect("a fingerprint can be removed");

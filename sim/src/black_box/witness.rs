@@ -1,9 +1,8 @@
-//! The committed history of real servers. One watch at each member, around the faults of the network,
+//! The committed history. One watch at each member, around the faults of the network,
 //! reports what that member has applied.
 
-use super::access::ClusterAccess;
-use super::cluster::POLL_INTERVAL;
 use super::watcher::WatchStream;
+use super::{BlackBox, POLL_INTERVAL};
 use crate::Violation;
 use crate::grpc_client::watch::{create_request, observed_change};
 use crate::invariants::committed::CommittedHistory;
@@ -79,9 +78,9 @@ impl Witness {
 }
 
 /// Watches one member, across its restarts.
-pub(super) async fn follow(access: ClusterAccess, at: usize, witness: Rc<RefCell<Witness>>) {
+pub(super) async fn follow(access: impl BlackBox, at: usize, witness: Rc<RefCell<Witness>>) {
     loop {
-        access.cluster.until(|| access.cluster.runs(at)).await;
+        access.until_running(at).await;
         // However a stream ends, the next one resumes it.
         let _ = read_stream(&access, at, &witness).await;
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -89,7 +88,7 @@ pub(super) async fn follow(access: ClusterAccess, at: usize, witness: Rc<RefCell
 }
 
 async fn read_stream(
-    access: &ClusterAccess,
+    access: &impl BlackBox,
     at: usize,
     witness: &RefCell<Witness>,
 ) -> Result<(), Status> {
@@ -102,9 +101,9 @@ async fn read_stream(
             witness.cursors.insert(at, witness.cursor(at).max(response.compact_revision));
             return Ok(());
         }
-        if let Err(violation) = witness.record(at, &response.events, access.cluster.now()) {
-            access.cluster.report(violation);
+        if let Err(violation) = witness.record(at, &response.events, access.now()) {
+            access.report(violation);
         }
-        access.cluster.witnessed.set(Some(witness.committed.last_revision()));
+        access.on_witnessed(witness.committed.last_revision());
     }
 }

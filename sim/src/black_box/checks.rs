@@ -1,6 +1,6 @@
-//! Applies the simulator's safety invariants to what real servers have answered.
+//! Applies the simulator's safety invariants to what the servers have answered.
 
-use super::recovery::FinalStore;
+use super::stores::FinalStore;
 use super::witness::Witness;
 use crate::history::{Call, History, Operation, Outcome};
 use crate::invariants::committed::CommittedHistory;
@@ -26,7 +26,7 @@ impl Evidence<'_> {
             let committed = &self.witness.committed;
             linear::check(&self.history, committed)?;
             versions::check(committed.records())?;
-            // All members have this machine's clock.
+            // All members have the same clock.
             lease::check(&self.history, committed, 0)?;
             self.check_watches()?;
             self.stores.iter().try_for_each(|store| check_store(store, committed))?;
@@ -81,8 +81,8 @@ fn check_store(store: &FinalStore, committed: &CommittedHistory) -> Result<(), V
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::black_box::watcher;
     use crate::invariants::watch::WatchRequest;
-    use crate::real::watcher;
     use keel_core::LeaseId;
     use keel_wire::messages::pb::etcdserverpb::WatchResponse;
     use keel_wire::messages::pb::mvccpb::{Event, KeyValue};

@@ -1,7 +1,6 @@
 //! A scenario's `watchers`. If a stream breaks or falls silent, they resume at another member.
 
-use super::access::ClusterAccess;
-use super::cluster::POLL_INTERVAL;
+use super::{BlackBox, POLL_INTERVAL};
 use crate::Violation;
 use crate::grpc_client::origin;
 use crate::grpc_client::watch::{create_request, observed_change};
@@ -24,7 +23,7 @@ const SILENCE: Duration = Duration::from_secs(3);
 const MOVES: u64 = 5;
 const PROGRESS_REQUESTS: u64 = 20;
 
-pub(super) async fn run(access: ClusterAccess, model: Rc<RefCell<WatchModel>>) {
+pub(super) async fn run(access: impl BlackBox, model: Rc<RefCell<WatchModel>>) {
     loop {
         // However a stream ends, the next one resumes it.
         let _ = read_stream(&access, &model).await;
@@ -33,17 +32,16 @@ pub(super) async fn run(access: ClusterAccess, model: Rc<RefCell<WatchModel>>) {
     }
 }
 
-async fn read_stream(access: &ClusterAccess, model: &RefCell<WatchModel>) -> Result<(), Status> {
-    let cluster = &access.cluster;
+async fn read_stream(access: &impl BlackBox, model: &RefCell<WatchModel>) -> Result<(), Status> {
     let happens = |per_mille| model.borrow_mut().random.happens(per_mille);
-    let member = *model.borrow_mut().random.pick(&cluster.voters());
+    let member = *model.borrow_mut().random.pick(&access.endpoints());
     model.borrow_mut().current_watch.on_stream_opened();
     let create = create_request(&model.borrow().current_watch);
     let mut stream = WatchStream::open(access, member, create).await?;
     while let Ok(response) = timeout(SILENCE, stream.next()).await {
         let response = response?;
         if let Err(violation) = record(&mut model.borrow_mut().current_watch, &response) {
-            cluster.report(violation);
+            access.report(violation);
         }
         if response.canceled || happens(MOVES) {
             break;
@@ -51,8 +49,8 @@ async fn read_stream(access: &ClusterAccess, model: &RefCell<WatchModel>) -> Res
         if happens(PROGRESS_REQUESTS) {
             stream.request_progress();
         }
-        if !cluster.is_quiescent.get() && !cluster.knobs().linger.is_zero() {
-            let linger = model.borrow_mut().random.span(cluster.knobs().linger);
+        if !access.is_quiescent() && !access.knobs().linger.is_zero() {
+            let linger = model.borrow_mut().random.span(access.knobs().linger);
             sleep(linger).await;
         }
     }
@@ -89,7 +87,7 @@ pub(super) struct WatchStream {
 
 impl WatchStream {
     pub(super) async fn open(
-        access: &ClusterAccess,
+        access: &impl BlackBox,
         member: usize,
         create: pb::WatchCreateRequest,
     ) -> Result<WatchStream, Status> {
