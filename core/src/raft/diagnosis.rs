@@ -75,7 +75,9 @@ impl Raft {
             _ => OutageAge::Long,
         };
         RedirectGrounds {
-            is_peer_serving: recovery_left == 0 && self.best_peer_delay().is_some()
+            is_peer_serving: recovery_left == 0
+                && self.best_peer_delay().is_some()
+                && !self.quorum_lacks_disk_space(|_| true)
                 || mutant!(SilenceEndsStreams),
             is_out_of_room: self.monitor.is_disk_full
                 && (self.proposal_allowance() == 0 || self.is_lagging()),

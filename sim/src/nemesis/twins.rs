@@ -25,13 +25,17 @@ pub(super) fn draw(seed: u64) -> Scenario {
     };
     let mut actions: Vec<_> =
         [BEGIN, BEGIN + lasts].into_iter().zip(fault(lasts, &mut random)).collect();
-    for routine in [
-        Action::Playbook,
-        Action::Compact,
-        Action::Defragment(Target::All),
-        Action::MoveLeader(Target::Follower),
-    ] {
-        if random.happens(400) {
+    // A playbook enables authentication, and the operator of the other routines does not log in.
+    let routines = match random.happens(400) {
+        true => vec![Action::Playbook],
+        false => vec![
+            Action::Compact,
+            Action::Defragment(Target::All),
+            Action::MoveLeader(Target::Follower),
+        ],
+    };
+    for routine in routines {
+        if random.happens(600) {
             actions
                 .push((*random.pick(&[BEGIN * 3 / 4, BEGIN + lasts + RECOVERY * 2 / 3]), routine));
         }

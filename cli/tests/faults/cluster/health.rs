@@ -117,8 +117,7 @@ fn etcdctl_and_the_proxy_leave_an_isolated_member() {
         }
         let unreachable = format!(r#"{}/raft/probing\": "#, well.launch.peer);
         sick.wait_for_log(&unreachable).await;
-        sick.wait_for_page("/readyz", "linearizable_read failed: etcdserver: member cannot serve")
-            .await;
+        sick.wait_for_page("/readyz", "linearizable_read failed").await;
         sick.wait_for_page("/livez", "200 OK").await;
         well.wait_for_page("/readyz", "200 OK").await;
         for at in [&all, proxied, proxied, proxied] {

@@ -211,7 +211,9 @@ fn unknown_clients_keep_their_watches_and_can_connect_during_a_short_outage() {
 #[test]
 fn a_member_that_disconnects_clients_refuses_all_calls_that_need_a_quorum() {
     with_member("--disconnect-clients", async |member, peers| {
+        let mut idle = RawConnection::open(member).expect("it is healthy");
         isolate(member, peers).await;
+        assert!(idle.next_of(&[GOAWAY]).is_some());
         for path in ["kv/put", "kv/range"] {
             let response = http_exchange(member.endpoint(), &json_call(path, r#"{"key":"a2V5"}"#));
             assert_contains(&response.expect("the member answers"), CANNOT_SERVE);

@@ -383,10 +383,10 @@ impl Services {
             method == Some((rpcs::AUTH, "Authenticate")) && redirect::fails_over(request.headers());
         let response = match checked.and_then(|()| dispatch(context, rpc, request)) {
             Ok(response) if is_resumable_login => context.keep_login_resumable(response.await),
-            Ok(response) => redirect::mark_refusal(response.await, stream_refusal),
+            Ok(response) => context.mark_refusal(response.await, stream_refusal),
             Err(status) => {
                 done.end(&status);
-                return redirect::mark_refusal(status.into_http(), stream_refusal);
+                return context.mark_refusal(status.into_http(), stream_refusal);
             }
         };
         // The service `KV` reports its own calls, with more details.

@@ -245,7 +245,12 @@ impl OpenStream {
                     visits.entry(self.client.ip).or_insert(Visits { first: now, last: now });
                 visits.last = now;
                 // Whoever keeps coming back has nowhere else to go, and may stay twice as long each time.
-                waited + eviction.search_time() >= arrived.since(visits.first)
+                let stay = arrived.since(visits.first).saturating_sub(eviction.search_time());
+                match self.kind {
+                    StreamKind::Watches => waited >= stay,
+                    // It may be another client at that address, whose lease cannot wait.
+                    _ => waited >= stay.min(eviction.search_time()),
+                }
             }
             EvictionScope::ResumingAndRenewing => {
                 self.has_renewed() && waited >= eviction.search_time()
@@ -402,6 +407,10 @@ mod tests {
         let mut newcomer = streams.register_watch_stream(StreamClient { ip, ..RESUMES });
         evict(&streams, 100, Resuming, false);
         assert!(ends(&mut newcomer).is_some());
+
+        let mut neighbour = streams.register_keep_alives(RESUMES);
+        (101..=104).for_each(|second| evict(&streams, second, Resuming, false));
+        assert!(ends(&mut neighbour).is_some() && ends(&mut open).is_none());
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! that was never sent.
 
 use super::attempts::{Attempt, Retries};
+use super::connections::drains_some;
 use super::{ConnectionRedirects, RedirectMode, cannot_serve, is_go_client, is_grpc_channel};
 use crate::api::ServiceContext;
 use crate::deadline;
@@ -147,17 +148,20 @@ impl ServiceContext {
             false => response,
         }
     }
-}
 
-/// Turns a refusal into [that of a stream](CallHead::stream_refusal), if there is one.
-pub(in crate::api) fn mark_refusal(
-    mut response: Response<Body>,
-    refusal: Option<Unprocessed>,
-) -> Response<Body> {
-    if let Some(refusal) = refusal
-        && Status::from_header_map(response.headers()).is_some_and(|it| it.message() == NEVER_SENT)
-    {
-        response.extensions_mut().insert(refusal);
+    /// Turns a refusal into [that of a stream](CallHead::stream_refusal), if there is one.
+    pub(in crate::api) fn mark_refusal(
+        &self,
+        mut response: Response<Body>,
+        refusal: Option<Unprocessed>,
+    ) -> Response<Body> {
+        if let Some(mut refusal) = refusal
+            && Status::from_header_map(response.headers())
+                .is_some_and(|it| it.message() == NEVER_SENT)
+        {
+            refusal.drains_connection &= self.handle.redirects_with(drains_some);
+            response.extensions_mut().insert(refusal);
+        }
+        response
     }
-    response
 }

@@ -3,7 +3,7 @@
 //! A balancer that has dropped all members takes no new connection, while the old one would have outlived the
 //! outage. So on silence alone, connections are drained only before any balancer can have reacted.
 
-use super::{REVIEW_INTERVAL, RedirectMode, is_outdone};
+use super::{REVIEW_INTERVAL, RedirectMode, grounds_for_all, is_outdone};
 use crate::api::{ServiceContext, Services};
 use crate::node::published_health::HealthCondition;
 use keel_core::{Instant, MemberHealth};
@@ -85,6 +85,7 @@ impl ServiceContext {
         };
         let (opened, has_returned) =
             (clock.now(), handle.redirects_with(MemberHealth::redirects_all));
+        let known_grounds = if has_returned { grounds_for_all(handle.health()) } else { 0 };
         loop {
             handle.until_redirects_with(may_be_due).await;
             let (health, age) = (handle.health(), clock.now().since(opened));
@@ -92,7 +93,10 @@ impl ServiceContext {
             let is_due = match client.lock().is_go || redirection.disconnects() {
                 true if health.is_outage_new() => age >= REVIEW_INTERVAL,
                 true if health.is_peer_serving() => age >= redirection.election,
-                _ => health.redirects_all() && (!has_returned || age >= RESPITE),
+                _ => {
+                    grounds_for_all(health) > known_grounds
+                        || health.redirects_all() && age >= RESPITE
+                }
             };
             if is_due || self.looks_dead() {
                 return;
@@ -102,7 +106,7 @@ impl ServiceContext {
     }
 }
 
-fn drains_some(health: MemberHealth) -> bool {
+pub(super) fn drains_some(health: MemberHealth) -> bool {
     health.is_outage_new()
         || health.is_outage_long()
         || health.is_peer_serving() && !health.is_serving()

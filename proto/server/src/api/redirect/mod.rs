@@ -14,7 +14,7 @@ use super::{ServiceContext, Services};
 use crate::node::published_health::HealthCondition;
 use crate::rpcs::{self, Rpc};
 use attempts::RefusedCalls;
-pub(super) use calls::{CallHead, mark_refusal};
+pub(super) use calls::CallHead;
 pub(crate) use connections::ConnectionRedirects;
 use http::{Extensions, HeaderMap, header};
 use keel_core::{HealthCause, MemberHealth, NodeId};
@@ -78,6 +78,11 @@ impl Redirection {
     }
 }
 
+/// How many reasons there are to send all clients away: a peer that serves, and a long outage.
+fn grounds_for_all(health: MemberHealth) -> u8 {
+    u8::from(health.redirects_all()) + u8::from(health.is_outage_long())
+}
+
 /// A starved member needs as long to refuse a call as to serve it, so only a failed handshake helps its clients.
 fn is_outdone(health: MemberHealth) -> bool {
     health.is_peer_serving()
@@ -108,7 +113,7 @@ impl ServiceContext {
                 RedirectMode::Off | RedirectMode::Redirect => EvictionScope::Resuming,
             };
             used_grounds = used_grounds.max(grounds);
-            grounds = u8::from(health.redirects_all()) + u8::from(health.is_outage_long());
+            grounds = grounds_for_all(health);
             if redirection.mode != RedirectMode::Off {
                 let (election, may_renew) = (redirection.election, self.may_renew_leases());
                 let eviction = Eviction { now, since, scope, election, may_renew };
