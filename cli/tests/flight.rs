@@ -301,6 +301,28 @@ fn a_full_recorder_disk_is_the_recorders_own_affair() {
 }
 
 #[test]
+fn a_full_recorder_disk_that_holds_the_data_too_stops_no_write() {
+    block_on(async {
+        let (dir, script) = (temp_dir(), r#"mount -t tmpfs -o size=64m none "$0" && exec "$@""#);
+        let small = dir.path().join("small").display().to_string();
+        files::create_dir_all(&small);
+        let flags =
+            [format!("--recorder-dir={small}/recording"), format!("--data-dir={small}/data")];
+        let launch = alone(&ours(), dir.path(), &[&flags[0], &flags[1], "--log-level=info"]);
+        let mut server =
+            Server::launch(launch.wrapped_in(&["unshare", "-m", "sh", "-c", script, &small])).await;
+        for revision in 2..1000 {
+            keel_testing::calls::put(server.endpoint(), "key", &"v".repeat(100_000)).await;
+            if revision % 20 == 0 {
+                server.ctl().ok(&["compact", &revision.to_string()]);
+            }
+        }
+        assert_contains(&server.log(), "deleted the flight recording");
+        server.stop_cleanly();
+    });
+}
+
+#[test]
 fn what_cannot_be_recorded_is_reported_at_the_start() {
     let refused = |args: &[&str]| {
         let ports = ["client", "peer"].map(|it| format!("--listen-{it}-urls=http://127.0.0.1:0"));

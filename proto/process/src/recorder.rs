@@ -12,7 +12,8 @@
 //! ```
 //!
 //! The driver only copies inputs into a queue. If the thread falls behind, the recording has a gap;
-//! if its disk fails, the recording ends. Either is logged, and the server continues.
+//! if its disk fails, the recording ends. Either is logged, and the server continues. A recording on the
+//! member's own disk is deleted when writes need its room.
 
 mod queue;
 mod ring;
@@ -26,6 +27,9 @@ use queue::{Item, Queue};
 use ring::{Ring, StateTooLarge};
 use serde_json::Value;
 use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::panic::AssertUnwindSafe;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -37,6 +41,9 @@ const THREAD: &str = "keel-recorder";
 pub struct Recorder {
     writer: RecordingWriter,
     queue: Arc<Queue>,
+    /// Its directory and the server's log, if it shares a file system with the member's data. The released type
+    /// is unwind safe, and a logger is not.
+    beside_data: AssertUnwindSafe<Option<(PathBuf, Logger)>>,
 }
 
 impl Recorder {
@@ -52,7 +59,13 @@ impl Recorder {
         logger: &Logger,
     ) -> Result<Option<Box<dyn InputRecorder>>, Failure> {
         let Some(recording) = &config.recording else { return Ok(None) };
-        Ok(Some(Box::new(Recorder::open(recording, run, epoch, logger)?)))
+        let mut recorder = Recorder::open(recording, run, epoch, logger)?;
+        let device = |dir: &PathBuf| dir.metadata().ok().map(|it| it.dev());
+        let mut data = config.wal_dir.iter().chain([&config.data_dir]).filter_map(device);
+        if data.any(|it| Some(it) == device(&recording.dir)) {
+            *recorder.beside_data = Some((recording.dir.clone(), logger.clone()));
+        }
+        Ok(Some(Box::new(recorder)))
     }
 
     /// Opens the directory and starts the thread. From here on a panic is recorded before the
@@ -77,7 +90,11 @@ impl Recorder {
             .spawn(write)
             .map_err(|error| Failure::new(format!("cannot start a thread: {error}")))?;
         catch_panics(Arc::clone(&queue));
-        Ok(Recorder { writer: RecordingWriter::new(Instant(0)), queue })
+        Ok(Recorder {
+            writer: RecordingWriter::new(Instant(0)),
+            queue,
+            beside_data: AssertUnwindSafe(None),
+        })
     }
 }
 
@@ -101,13 +118,13 @@ impl InputRecorder for Recorder {
     }
 
     fn step(&mut self, node: &Node, now: Instant, input: &Input) {
-        let Recorder { writer: scribe, queue } = self;
+        let Recorder { writer: scribe, queue, .. } = self;
         queue.push_inputs(|out| scribe.step(node, now, input, out));
     }
 
     /// Begins a new part of the recording with the node's state, if the thread asked for one.
     fn poll(&mut self, node: &Node, last: bool) {
-        let Recorder { writer: scribe, queue } = self;
+        let Recorder { writer: scribe, queue, .. } = self;
         scribe.poll();
         if last && queue.wants_state() && node.is_at_rest() {
             queue.push_inputs(|out| scribe.rest(node, out));
@@ -116,9 +133,23 @@ impl InputRecorder for Recorder {
     }
 
     fn end(&mut self, node: &Node) {
-        let Recorder { writer: scribe, queue } = self;
+        let Recorder { writer: scribe, queue, .. } = self;
         queue.push_inputs(|out| scribe.rest(node, out));
         queue.close();
+    }
+
+    fn give_way(&mut self) -> bool {
+        let Some((dir, logger)) = self.beside_data.clone() else { return false };
+        let queue = Arc::clone(&self.queue);
+        let delete = move || {
+            queue.discard();
+            match ring::remove_recordings(&dir) {
+                Ok(()) => logger.warn("deleted the flight recording, since writes need its disk space: put --recorder-dir on another disk", &[]),
+                Err(error) => logger.warn("writes need the flight recording's disk space: empty --recorder-dir", &[("error", error.to_string().into())]),
+            }
+        };
+        // The writing thread may have ended at the full disk already.
+        thread::Builder::new().name(THREAD.to_owned()).spawn(delete).is_ok()
     }
 }
 

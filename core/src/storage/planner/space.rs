@@ -246,7 +246,13 @@ impl Planner {
         self.space.unlinked() > 0 && (has_waited || self.is_disk_full)
     }
 
-    /// The size of those files.
+    /// Whether so little room is left that writes wait for whatever can be freed.
+    #[must_use]
+    pub fn lacks_room(&self) -> bool {
+        self.space.is_short && !self.budget().fits(Rollback, Demand::NONE)
+    }
+
+    /// The size of the removed files that views keep.
     #[must_use]
     pub fn unlinked_bytes(&self) -> u64 {
         self.space.unlinked()

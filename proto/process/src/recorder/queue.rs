@@ -189,6 +189,13 @@ impl Queue {
         self.finish(self.lock());
     }
 
+    /// Closes the queue without writing what waits in it.
+    pub(super) fn discard(&self) {
+        let mut waiting = self.lock();
+        *waiting = QueuedItems { thread_ended: waiting.thread_ended, ..QueuedItems::default() };
+        self.finish(waiting);
+    }
+
     /// Records a panic. The panicking thread may hold the lock itself, so this does not block on
     /// it.
     pub(super) fn panic(&self, words: &str) {

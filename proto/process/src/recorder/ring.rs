@@ -244,6 +244,11 @@ fn recording_file_name(number: u64, kind: RecordingKind) -> String {
     }
 }
 
+/// Leaves all other files of the directory alone.
+pub(super) fn remove_recordings(dir: &Path) -> io::Result<()> {
+    list_recordings(dir)?.iter().try_for_each(|file| fs::remove_file(&file.path))
+}
+
 /// The files of earlier recordings.
 fn list_recordings(dir: &Path) -> io::Result<Vec<RingFile>> {
     let mut found = Vec::new();

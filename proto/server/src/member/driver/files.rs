@@ -2,6 +2,7 @@
 
 use super::publisher::StatePublisher;
 use super::reception::Receptions;
+use super::recorder::RecordedNode;
 use super::scrub::Scrubber;
 use super::shutdown::ShutdownPhase;
 use super::spill::PendingSpill;
@@ -158,7 +159,7 @@ impl<H: Host> MemberFiles<H> {
     pub(super) fn review_space(
         &mut self,
         now: Instant,
-        node: &Node,
+        node: &mut RecordedNode,
         publisher: &StatePublisher,
     ) -> Vec<Input> {
         if now < self.planner.space_review_due() {
@@ -168,6 +169,9 @@ impl<H: Host> MemberFiles<H> {
         let inputs = self.planner.review_space(now, self.disk.free_space(), &node.view(), claim);
         if self.planner.is_disk_short() {
             self.disk.reclaim();
+        }
+        if self.planner.lacks_room() {
+            node.demand_room();
         }
         let needs_room = self.planner.needs_views_released(now);
         if let Some((turn, _)) = &self.archive {

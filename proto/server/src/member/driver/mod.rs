@@ -213,7 +213,7 @@ impl<H: Host> Driver<H> {
 
     fn review_space(&mut self) {
         let now = self.now();
-        let inputs = self.files.review_space(now, &self.node, &self.publisher);
+        let inputs = self.files.review_space(now, &mut self.node, &self.publisher);
         if self.shutdown.phase() == ShutdownPhase::NotRequested {
             inputs.into_iter().for_each(|input| self.node.step(now, input));
         }

@@ -31,6 +31,12 @@ pub trait InputRecorder {
 
     /// It ends, and not by a panic.
     fn end(&mut self, node: &Node);
+
+    /// Writes need room on the member's disk. Returns whether the recording was there, and has ended for them.
+    #[doc(hidden)]
+    fn give_way(&mut self) -> bool {
+        false
+    }
 }
 
 /// Opens a recording if that is enabled. The number distinguishes the recordings of this process
@@ -72,6 +78,11 @@ impl RecordedNode {
         read_ahead: Option<keel_core::mvcc::ReadAhead>,
     ) {
         self.node.set_read_ahead(read_ahead);
+    }
+
+    /// Ends a recording that takes room from writes.
+    pub(super) fn demand_room(&mut self) {
+        self.recorder.take_if(|recorder| recorder.give_way());
     }
 
     /// [`Node::step`].
