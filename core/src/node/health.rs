@@ -31,6 +31,12 @@ impl Node {
         self.raft.quorum_lacks_disk_space(may_be_up)
     }
 
+    /// Checks the leases against all keys, and so is for simulations.
+    #[doc(hidden)]
+    pub fn assert_invariants(&self) {
+        self.state.assert_invariants();
+    }
+
     /// The member that takes this one's requests for the leader: the leader itself, or a relay.
     #[must_use]
     pub fn upstream(&self) -> NodeId {

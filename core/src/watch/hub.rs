@@ -250,11 +250,6 @@ impl Hub {
     /// The current number of streams, watches and deliveries, in O(1).
     #[must_use]
     pub fn counts(&self) -> Counts {
-        debug_assert_eq!(
-            self.behind,
-            self.streams.iter().map(|(_, stream)| stream.unsynced.len()).sum::<usize>(),
-            "each unsynced watch counts once"
-        );
         Counts {
             streams: self.streams.len(),
             watches: self.watchers.len(),
@@ -280,6 +275,7 @@ impl Hub {
     fn finish_step(&mut self) {
         self.catch_up();
         self.notify_polling_streams();
+        self.assert_counts();
     }
 
     pub(super) fn with_stream(&mut self, stream: StreamId, then: impl FnOnce(&mut Hub, u32)) {

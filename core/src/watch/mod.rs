@@ -18,6 +18,7 @@ mod config;
 mod hub;
 mod index;
 mod intervals;
+mod invariants;
 mod large;
 mod permit;
 mod polling;

@@ -120,9 +120,11 @@ impl OpenStream {
     pub(super) fn add_credit(&mut self, bytes: usize) {
         self.credit = self.credit.saturating_add_unsigned(bytes as u64);
         self.window = self.window.max(self.credit);
-        if self.has_credit() && self.credit >= self.window / 2 {
-            self.is_paused = false;
-        }
+        self.is_paused &= !self.has_credit_to_resume();
+    }
+
+    pub(super) fn has_credit_to_resume(&self) -> bool {
+        self.has_credit() && self.credit >= self.window / 2
     }
 
     /// Whether unsynced watches of the stream can receive events.

@@ -293,6 +293,12 @@ fn review_space(
     if clock < life.planner.space_review_due() {
         return false;
     }
+    // These checks read the whole state, so about one review in a second has them.
+    if clock.since(Instant(0)).subsec_millis() < 100 {
+        life.node.assert_invariants();
+        life.hub.assert_invariants();
+        life.planner.assert_invariants(&members[at].device.list());
+    }
     let free = FreeSpace::shared(members[at].device.free_bytes());
     let mut inputs =
         life.planner.review_space(clock, free, &life.node.view(), RollbackClaim::default());

@@ -210,6 +210,22 @@ impl StateMachine {
         })
     }
 
+    /// Compares the leases' keys with the store, unless a large revocation has taken some out.
+    pub(super) fn assert_invariants(&self) {
+        let view = self.store.view();
+        if self.prepared.is_some() || self.lessor.is_empty() {
+            return;
+        }
+        let mut stored: Vec<_> = view.leased().filter(|(id, _)| self.lessor.knows(*id)).collect();
+        stored.sort_unstable();
+        let attached =
+            self.lessor.ids().flat_map(|id| self.lessor.keys(id).map(move |key| (id, key.clone())));
+        assert!(
+            attached.eq(stored) || view.damage().is_some(),
+            "a lease has the keys that name it"
+        );
+    }
+
     pub(super) fn is_at_rest(&self) -> bool {
         self.batch.events.is_empty()
             && self.arrived.is_none()

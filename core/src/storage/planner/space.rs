@@ -274,6 +274,12 @@ impl Planner {
         self.budget().fits(Data, Demand::state(batch.bytes() as u64))
     }
 
+    /// Checks the accounted bytes against the published files and their lengths. It is for simulations.
+    pub fn assert_invariants(&self, published: &[(File, u64)]) {
+        self.log.assert_invariants(published);
+        self.files.assert_invariants(published);
+    }
+
     /// Whether optional files are given up.
     #[must_use]
     pub fn is_disk_short(&self) -> bool {

@@ -132,6 +132,15 @@ pub(crate) struct StateFiles {
 }
 
 impl StateFiles {
+    /// Checks the accounts against the published files and their lengths.
+    pub(crate) fn assert_invariants(&self, published: &[(File, u64)]) {
+        self.usage.assert_invariants();
+        for (number, usage) in self.usage.files.iter().filter(|_| self.is_idle()) {
+            let file = (File::State(*number), usage.len);
+            assert!(published.contains(&file), "{file:?} is not among {published:?}");
+        }
+    }
+
     /// The planner for a directory without a checkpoint.
     pub(crate) fn create(options: FileOptions) -> StateFiles {
         StateFiles {

@@ -256,6 +256,22 @@ impl SpaceUsage {
         self.files.values().map(|usage| usage.live).sum()
     }
 
+    /// Counts the live bytes of each file anew.
+    pub(super) fn assert_invariants(&self) {
+        let chunks = self.live.values().map(|it| (it.file, it.bytes));
+        let removals = self.dead.values().map(|it| (it.file, NUMBER_BYTES));
+        let singles = self
+            .singles
+            .iter()
+            .map(|(kind, it)| (it.file, Frame::single(*kind, it.body.clone()).bytes()));
+        let mut counted: BTreeMap<u64, u64> = self.files.keys().map(|file| (*file, 0)).collect();
+        for (file, bytes) in chunks.chain(removals).chain(singles) {
+            *counted.entry(file).or_default() += bytes;
+        }
+        let accounted = self.files.iter().map(|(file, usage)| (*file, usage.live)).collect();
+        assert_eq!(counted, accounted, "a file's live bytes are those of its live frames");
+    }
+
     /// The files in the form of a manifest's list.
     pub(super) fn listed(&self) -> Vec<ListedFile> {
         let listed = |(&number, usage): (&u64, &FileUsage)| ListedFile {

@@ -9,6 +9,14 @@ use crate::types::Index;
 use alloc::vec::Vec;
 
 impl LogPlanner {
+    /// Checks the accounts against the published files and their lengths.
+    pub(crate) fn assert_invariants(&self, published: &[(File, u64)]) {
+        for segment in self.segments.iter().filter(|it| it.number <= self.durable_segment) {
+            let file = (File::Segment(segment.number), segment.len);
+            assert!(published.contains(&file), "{file:?} is not among {published:?}");
+        }
+    }
+
     pub(crate) fn options(&self) -> &FileOptions {
         &self.options
     }

@@ -130,6 +130,14 @@ pub(super) struct ConnectionMemory {
     granted: [AtomicUsize; STAGES],
 }
 
+impl Drop for ConnectionMemory {
+    /// Each charge keeps its connection's account alive. Bytes that are left would shrink the budget for good.
+    fn drop(&mut self) {
+        let is_empty = self.held.0.iter().chain(&self.granted).all(|it| it.load(Relaxed) == 0);
+        assert!(is_empty || std::thread::panicking(), "a connection returns all memory: {self:?}");
+    }
+}
+
 /// Bytes that count for a connection until this is dropped.
 #[derive(Debug, Default)]
 pub struct Charge {
