@@ -1,6 +1,8 @@
 //! What each kind of client sees of a member whose peers are silent, on each runtime.
 
-use keel_testing::calls::{DURING_ELECTION, get, get_request, put, put_despite, put_request};
+use keel_testing::calls::{
+    DURING_ELECTION, get, get_request, put, put_despite, put_request, watch_request,
+};
 use keel_testing::cluster::Cluster;
 use keel_testing::files::temp_dir;
 use keel_testing::http::http_exchange;
@@ -116,8 +118,12 @@ fn json_watch(member: &Server, wants_progress: bool) -> TcpStream {
 
 /// A new connection, such as nginx opens for each call of Go's client.
 fn go_client(member: &Server) -> KvClient<Channel> {
+    KvClient::new(go_channel(member))
+}
+
+fn go_channel(member: &Server) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{}", member.endpoint()));
-    KvClient::new(endpoint.and_then(|it| it.user_agent("grpc-go/1")).expect("a URL").connect_lazy())
+    endpoint.and_then(|it| it.user_agent("grpc-go/1")).expect("a URL").connect_lazy()
 }
 
 fn like_go<T>(message: T, requires_leader: bool) -> Request<T> {
@@ -206,6 +212,22 @@ fn unknown_clients_keep_their_watches_and_can_connect_during_a_short_outage() {
             assert!(watch.any(|line| line.expect("the event comes").contains("events")), "{flag}");
         });
     }
+}
+
+#[test]
+fn a_watch_of_the_go_client_is_not_refused_for_a_login_that_the_member_lacks() {
+    with_member("--redirect-clients=true", async |member, peers| {
+        member.ctl().ok("user add root:secret");
+        member.ctl().ok("auth enable");
+        isolate(member, peers).await;
+        let mut request = like_go(tonic::codegen::tokio_stream::once(watch_request("key")), false);
+        for (name, value) in [("token", "later.1000"), ("via", "proxy")] {
+            request.metadata_mut().insert(name, value.parse().expect("it is ASCII"));
+        }
+        let mut client = pb::watch_client::WatchClient::new(go_channel(member));
+        let response = async { client.watch(request).await?.into_inner().message().await };
+        assert_contains(response.await.expect_err("the stream ends").message(), CANNOT_SERVE);
+    });
 }
 
 #[test]

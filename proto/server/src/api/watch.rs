@@ -233,6 +233,13 @@ impl WatchStream {
         self.permission_check = None;
         match judged {
             Ok((create, permit)) => self.create(create, permit),
+            // The token may be from a login that this member lacks, and a refusal would end the watch for good.
+            Err(why) if self.resumes && why.code() == tonic::Code::Unauthenticated => {
+                match self.context.outage() {
+                    Some(outage) => self.begin_end(outage),
+                    None => self.refuse(&why),
+                }
+            }
             Err(why) => self.refuse(&why),
         }
         Poll::Ready(())

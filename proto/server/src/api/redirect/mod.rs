@@ -137,6 +137,12 @@ impl ServiceContext {
         self.handle.redirects() && self.redirection.mode != RedirectMode::Off
     }
 
+    /// Why the member cannot serve, if it sends clients elsewhere for that.
+    pub(super) fn outage(&self) -> Option<Status> {
+        (self.is_redirecting() && self.handle.is_unavailable())
+            .then(|| cannot_serve(self.handle.health()))
+    }
+
     /// Waits until the member sends all its clients away, and returns the reason.
     pub(super) async fn unavailability(&self) -> Status {
         let condition: HealthCondition = match self.redirection.mode {
