@@ -43,7 +43,15 @@ class Call:
 
 
 class Application:
-    def __init__(self, sandbox: Sandbox, name: str, command: Sequence[str], timeout: int, password: str = "") -> None:
+    def __init__(
+        self,
+        sandbox: Sandbox,
+        name: str,
+        command: Sequence[str],
+        timeout: int,
+        password: str = "",
+        lease_seconds: int = LEASE_SECONDS,
+    ) -> None:
         self.sandbox = sandbox
         self.name = name
         self.clients: list[str] = []
@@ -51,7 +59,8 @@ class Application:
         # When the newest value that each client's watch has delivered was written.
         self.watched: dict[str, float] = {}
         self.ended_streams = 0
-        env = {"TTL": str(LEASE_SECONDS), "TIMEOUT": str(timeout), "PASSWORD": password}
+        self.errors = 0
+        env = {"TTL": str(lease_seconds), "TIMEOUT": str(timeout), "PASSWORD": password}
         self.process = sandbox.spawn(name, command, env, piped=True)
         threading.Thread(target=self.read, daemon=True).start()
 
@@ -98,6 +107,7 @@ class Application:
                     self.watched[client] = float(value)
                 case [kind, *_]:
                     self.ended_streams += kind == "ended"
+                    self.errors += kind == "error"
                     self.sandbox.note(self.name, line.rstrip())
 
 

@@ -11,7 +11,12 @@ import cluster
 import faults
 import frontends
 import network
-from application import Application, feed_kubernetes_watches, feed_watches
+from application import (
+    LEASE_SECONDS,
+    Application,
+    feed_kubernetes_watches,
+    feed_watches,
+)
 from cluster import Member, Server
 from report import Cell, Figures, Table, percent_served
 from sandbox import RunError, Sandbox, until
@@ -21,7 +26,7 @@ CLIENTS_PER_ROW = 6
 ATTEMPTS = 10
 LARGE_VALUE_BYTES = 250_000
 # These are in seconds. Calls count from GRACE after the fault, and clients give them up after TIMEOUT.
-WARM_UP, GRACE, DEADLINE, TIMEOUT, SILENCE = 3, 2, 1, 2, 5
+WARM_UP, GRACE, DEADLINE, TIMEOUT, SILENCE, RECOVERY = 3, 2, 1, 2, 5, 5
 
 HEADINGS = ("client", "connects to")
 SERVED = Table(f"Calls served within {DEADLINE} s, %", HEADINGS)
@@ -92,6 +97,11 @@ class Experiment:
     def name(self) -> str:
         return f"{'leader' if self.at_leader else 'follower'}-{self.fault}{'-password' if self.password else ''}"
 
+    @property
+    def lease_seconds(self) -> int:
+        """Libraries renew after a third of it. The rest must outlast a cut, or their phase would decide the result."""
+        return max(LEASE_SECONDS, (faults.APART.get(self.fault, 0) + RECOVERY) * 3 // 2)
+
     def measure(self, sandbox: Sandbox, server: Server) -> Figures:
         index = 0 if self.at_leader else 1
         network.create(SIZE)
@@ -130,7 +140,8 @@ class Experiment:
         sandbox.note("run", "the measurement begins")
         for _ in range(self.backlog_megabytes * 1_000_000 // LARGE_VALUE_BYTES):
             write()
-        time.sleep(self.seconds)
+        # A new leader gives even an abandoned lease its whole time again.
+        time.sleep(max(self.seconds, self.lease_seconds + GRACE) if self.fault in faults.APART else self.seconds)
         end = time.monotonic()
         time.sleep(DEADLINE)
         for app in apps.values():
@@ -143,12 +154,13 @@ class Experiment:
         endpoints = {f"{row.name}-{at}": choices[at % len(choices)] for at in range(CLIENTS_PER_ROW)}
         methods = ["Watch", "RangeStream" if row.is_kubernetes else "LeaseKeepAlive"]
         for _ in range(ATTEMPTS):
-            app = Application(sandbox, row.name, self.programs[row.app], TIMEOUT, self.password)
+            app = Application(sandbox, row.name, self.programs[row.app], TIMEOUT, self.password, self.lease_seconds)
             before = victim.calls_started(methods)
             app.open(endpoints)
             streams = [new - old for old, new in zip(before, victim.calls_started(methods), strict=True)]
             sandbox.note("run", f"{row.name} at the victim: {dict(zip(methods, streams, strict=True))}")
-            if all(streams):
+            # etcd sometimes refuses the token of a watch that follows its login at another member.
+            if all(streams) and not (row.password and app.errors):
                 return app
             app.process.kill()
         raise RunError(f"{row.name} opens no streams at the victim")

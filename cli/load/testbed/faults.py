@@ -1,11 +1,10 @@
 """The faults of one member, and of the network between all."""
 
-import os
 import re
-import shutil
 import subprocess
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from enum import StrEnum
 
 import cluster
@@ -77,8 +76,10 @@ def freeze(sandbox: Sandbox, index: int) -> None:
 def fill(index: int, victim: cluster.Member, write: Callable[[], object]) -> None:
     """Servers allocate ahead, so a full disk is only a fault once they have used that up."""
     volume = cluster.volume(index)
-    with (volume / "filler").open("wb") as filler:
-        os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(volume).free)
+    # The member takes space meanwhile, so one allocation of all that is free may fail.
+    with (volume / "filler").open("wb", buffering=0) as filler, suppress(OSError):
+        while True:
+            filler.write(bytes(1 << 20))
 
     def overflows() -> bool:
         write()
