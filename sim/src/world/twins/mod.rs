@@ -1,7 +1,8 @@
 //! Twin runs: a naive client that survives without redirection must survive with it.
 //!
-//! There are two exceptions: its member is faulty and hears a peer of a faultless majority, or the fault is long.
-//! Both are judged by the faults of the scenario, and not by what a member believes.
+//! There are two exceptions: its member is faulty and hears a peer that serves, or the fault is long. Neither is
+//! judged by what a member believes. A peer serves if it is of a faultless majority, or, where packets are lost,
+//! if it has just answered a write.
 
 mod clients;
 mod playbook;
@@ -26,6 +27,8 @@ use tokio::task::JoinSet;
 const LONG_FAULT: Duration = Duration::from_secs(25);
 /// For how long after a fault its member may still be unable to serve.
 const AFTERMATH: Duration = Duration::from_secs(10);
+/// For how long an answered write shows that its member serves.
+const PROOF_OF_SERVICE: Duration = Duration::from_secs(2);
 
 /// What has become of the naive clients of a run.
 #[derive(Clone, Default)]
@@ -37,6 +40,8 @@ struct FateRecords {
     ends: BTreeMap<String, Result<(), String>>,
     /// Until when an exception applies to the clients of each member.
     excused_until: BTreeMap<usize, Instant>,
+    /// When each member has last answered a write.
+    served_at: BTreeMap<usize, Instant>,
 }
 
 /// Returns the run with redirection.
@@ -104,6 +109,9 @@ impl Fates {
                 net.context.record_violation(Violation::new("twins", what));
             }
         }
+        if end.is_ok() && client.starts_with("call") {
+            records.served_at.insert(member, net.now());
+        }
         if end.is_ok() || records.excused_until.get(&member).is_none_or(|until| *until < net.now())
         {
             records.ends.insert(client, end.map_err(|why| why.message().to_owned()));
@@ -120,9 +128,12 @@ impl Fates {
                 faultless_at = now;
                 continue;
             }
+            let mut serving = self.lock().served_at.clone();
+            serving.retain(|_, at| *at > faultless_at && now.since(*at) <= PROOF_OF_SERVICE);
             let is_excused = |at: &usize| {
                 now.since(faultless_at) >= LONG_FAULT
                     || hears_serving_peer(&faults, *at, members, now)
+                    || serving.keys().any(|peer| faults.link(*peer, *at).loss > 0)
             };
             self.lock()
                 .excused_until
