@@ -156,7 +156,9 @@ fn a_long_outage_ends_connections_and_watches_of_any_client_without_unrequested_
             assert_contains(&lines, CANNOT_SERVE);
             assert_eq!(lines.matches("result").count(), responses, "{lines}");
         }
-        assert!(RawConnection::open(member).is_some());
+        let mut list = RawConnection::open(member).expect("handshakes succeed");
+        list.call_like_go("/etcdserverpb.KV/RangeStream");
+        assert!(matches!(list.next_of(&[GOAWAY, RST_STREAM, HEADERS]), Some((GOAWAY, _))));
         assert_serves_what_needs_no_quorum(member).await;
     });
 }
@@ -167,14 +169,10 @@ fn calls_of_the_go_client_are_refused_until_they_have_nowhere_else_to_go() {
         isolate(member, peers).await;
         let mut list = RawConnection::open(member).expect("handshakes succeed");
         list.call_like_go("/etcdserverpb.KV/RangeStream");
-        assert!(matches!(list.next_of(&[GOAWAY, RST_STREAM, HEADERS]), Some((GOAWAY, _))));
         assert_eq!(list.next_of(&[RST_STREAM, HEADERS]), Some((RST_STREAM, REFUSED_STREAM.into())));
         let mut watch = RawConnection::open(member).expect("handshakes succeed");
         watch.call_like_go("/etcdserverpb.Watch/Watch");
-        assert_eq!(
-            watch.next_of(&[RST_STREAM, HEADERS]),
-            Some((RST_STREAM, REFUSED_STREAM.into()))
-        );
+        assert!(matches!(watch.next_of(&[RST_STREAM, HEADERS]), Some((HEADERS, _))));
 
         let gzip = || go_client(member).send_compressed(Gzip).accept_compressed(Gzip);
         let refusal = gzip().range(like_go(get_request("key"), false)).await;

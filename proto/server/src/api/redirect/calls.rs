@@ -55,13 +55,14 @@ impl<'a> CallHead<'a> {
         }
     }
 
-    /// How a call is refused so that gRPC itself repeats it. Go's client needs that for streams: nothing else repeats
-    /// a `RangeStream`, and a watch would log in first, and with two endpoints always return to the same one.
+    /// How a call is refused so that gRPC itself repeats it. Nothing else repeats a `RangeStream` of Go's client.
     /// `None` behind a proxy, which would turn this refusal into an error.
     pub(in crate::api) fn stream_refusal(self) -> Option<Unprocessed> {
         let is_needed = match self.rpc.kind {
             Kind::Unary => !super::fails_over(self.headers),
-            _ => is_go_client(self.headers),
+            // If the second attempt ends before gRPC has sent its request again, it reports `EOF`, which ends a watch.
+            Kind::BidiStream => false,
+            Kind::ServerStream => is_go_client(self.headers),
         };
         (is_needed && is_grpc_channel(self.headers, self.extensions))
             .then_some(Unprocessed { drains_connection: self.rpc.kind == Kind::ServerStream })
