@@ -80,7 +80,7 @@ const MEMBER: &[Flag] = &[
          gRPC only.",
     ),
     count("max-snapshots", "5", "Maximum checkpoints to keep; 0 limits only their size."),
-    count("max-wals", "5", "Maximum number of older WAL files to keep; 0 keeps all."),
+    count("max-wals", "5", "Maximum older WAL files to keep; 0 keeps all while there is room."),
     switch("memory-mlock", "false", "Keeps the server's memory from being swapped out."),
     integer(
         "quota-backend-bytes",
@@ -539,7 +539,11 @@ const OWN: &[Flag] = &[
         "",
         "Where the cluster is archived continuously: file:///PATH, s3://BUCKET/PATH, gs:// or az://.",
     ),
-    duration("archive-interval", "10s", "Maximum archive lag: the recovery point objective (RPO)."),
+    duration(
+        "archive-interval",
+        "10s",
+        "Target for the archive's lag (RPO). The lag grows while the archive is slow or unreachable.",
+    ),
     duration(
         "archive-retention",
         "720h",

@@ -30,7 +30,7 @@ use std::sync::Arc;
 pub(super) enum Inspect {
     /// Shows the state: cluster, members, revision, size, leases and alarms
     State(RevisionArgs),
-    /// Verifies all checksums and reports the first damage
+    /// Verifies all checksums and reports damage, even if a start would repair it
     Verify(RevisionArgs),
     /// Lists the entries of a log
     Log(log::Log),
