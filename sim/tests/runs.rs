@@ -179,7 +179,7 @@ fn outage_is_as_in_the_manual(path: &Path) -> Verdict {
 
 /// With fewer clients than the file has, since whole servers are slow in a debug build.
 fn sick_member_is_as_in_the_manual(path: &Path, members: u64) -> Verdict {
-    assert!(include_str!("../../docs/reference/sick-members.md").contains(name_of(path)));
+    assert!(include_str!("../../docs/reference/outages.md").contains(name_of(path)));
     let mut file = ScenarioFile::read(path, None)?;
     (file.scenario.knobs.members, file.scenario.knobs.clients) = (members, 5);
     run(&file)
