@@ -2,7 +2,7 @@
 //!
 //! etcd checks the permission once, when the watch is created. Here the hub checks it again whenever
 //! users or roles change, before it sends any event of that batch. Playbooks change a role by revoking and
-//! granting, so a watch that has only lost its permission is suspended for a while before it ends.
+//! granting, and a user by deleting and adding. So a watch that has lost its permission is suspended for a while.
 
 use super::WatchResponse;
 use super::hub::Hub;
@@ -81,12 +81,15 @@ impl WatchPermit {
             return Ok(());
         }
         let user = self.user.as_ref().ok_or(PermitLoss::Credentials)?;
-        let current = password_hash(&view.auth, &user.name);
-        if user.password.as_ref().is_some_and(|shown| Some(shown) != current) {
-            return Err(PermitLoss::Credentials);
-        }
+        // The permission first: a client that logged in again before that is back would be refused for good.
         let identity = Identity { user: user.name.clone(), revision: view.auth.revision() };
-        view.auth.permit_range(Some(&identity), keys).map_err(|_| PermitLoss::Permission)
+        view.auth.permit_range(Some(&identity), keys).map_err(|_| PermitLoss::Permission)?;
+        match &user.password {
+            Some(shown) if Some(shown) != password_hash(&view.auth, &user.name) => {
+                Err(PermitLoss::Credentials)
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 }
 
@@ -290,7 +293,7 @@ mod tests {
         let (key, range_end) = (Bytes::from("k"), Bytes::new());
         // The requests of a batch, and what the watches of a token and of a certificate get.
         let table = [
-            (vec![delete_ann()], ["logged out", "denied"]),
+            (vec![delete_ann()], ["denied", "denied"]),
             (vec![Request::RevokeRole { user, role: role.clone() }], ["denied", "denied"]),
             (vec![Request::DeleteRole { role: role.clone() }], ["denied", "denied"]),
             (vec![Request::RevokePermission { role, key, range_end }], ["denied", "denied"]),
@@ -337,6 +340,33 @@ mod tests {
     }
 
     #[test]
+    fn a_user_that_is_made_anew_is_sent_to_log_in_only_once_it_has_its_role() {
+        let mut member = WatchedStore::new(1 << 20);
+        member.watch(WatchPermit::by_token("ann".into(), &member.view()));
+        let responses =
+            [delete_ann(), add_user("ann", "new"), grant("ann", "reader")].map(|request| {
+                let batch = member.apply(&[request]);
+                member.step(batch).concat()
+            });
+        assert_eq!(responses, ["", "", "logged out"]);
+    }
+
+    #[test]
+    fn a_suspended_watch_resumes_before_the_events_that_it_has_missed() {
+        let mut member = WatchedStore::new(1 << 20);
+        member.watch(WatchPermit::by_token("ann".into(), &member.view()));
+        for requests in [vec![], vec![delete_ann()], vec![]] {
+            let batch = member.apply(&requests);
+            member.step(batch);
+        }
+        member.hub.report_resume_points(STREAM);
+        let Some(Outgoing::Whole(point)) = member.hub.poll_within(|_| true) else {
+            panic!("it gets a resume point");
+        };
+        assert_eq!((point.revision, member.store.revision()), (3, 5));
+    }
+
+    #[test]
     fn a_watch_without_credentials_ends_when_they_are_required() {
         let mut member = WatchedStore::new(1 << 20);
         let batch = member.apply(&[Request::Disable]);
@@ -354,8 +384,9 @@ mod tests {
         assert_eq!((member.step(batch).len(), member.hub.counts().behind), (0, 1));
         member.apply(&[delete_ann()]);
         let batch = member.apply(&[]);
-        assert_eq!(member.step(batch), ["logged out"]);
+        assert!(member.step(batch).is_empty());
         assert!(member.step(HubInput::Credit { stream: STREAM, bytes: 1 << 20 }).is_empty());
+        assert_eq!(member.outlast_suspensions(), ["denied"]);
     }
 
     #[test]

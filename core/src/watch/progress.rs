@@ -21,17 +21,27 @@ impl Hub {
         }
     }
 
-    /// Sends a progress notification to each watch of a stream that is up to date, so that its client can resume
-    /// from there. It is for a stream that is about to end, and needs no credit.
+    /// Sends a progress notification to each watch of a stream that is up to date or suspended, so that its client
+    /// can resume from there. It is for a stream that is about to end, and needs no credit.
     #[doc(hidden)]
     pub fn report_resume_points(&mut self, stream: StreamId) {
         self.with_stream(stream, |hub, slot| {
             let watchers = hub.streams.get(slot).watches.values().map(|at| hub.watchers.get(*at));
-            let ids: Vec<_> = watchers.filter(|it| hub.is_up_to_date(it)).map(|it| it.id).collect();
-            for id in ids {
-                hub.respond(slot, id, hub.revision, WatchResponse::Progress);
+            let points: Vec<_> =
+                watchers.filter_map(|it| Some((it.id, hub.resume_point(it)?))).collect();
+            for (id, revision) in points {
+                hub.respond(slot, id, revision, WatchResponse::Progress);
             }
         });
+    }
+
+    fn resume_point(&self, watcher: &Watcher) -> Option<i64> {
+        match watcher.sync_state {
+            WatchState::Suspended { from, .. } => {
+                Some(self.revision.min(from - 1)).filter(|it| *it >= watcher.watch.start)
+            }
+            _ => self.is_up_to_date(watcher).then_some(self.revision),
+        }
     }
 
     /// Whether a watch has received all events up to now and its start revision is reached.
