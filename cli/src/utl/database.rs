@@ -26,17 +26,17 @@ const STEP: usize = 4096;
 const STATUS_HEADS: [&str; 5] = ["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum StatusColumns {
-    All,
-    /// As in etcd 3.5.
-    WithoutVersion,
+pub(super) enum StatusStyle {
+    Current,
+    /// It lacks the version, counts the items of all buckets as keys, and draws its table in ASCII.
+    Etcd35,
 }
 
 pub(super) async fn status(
     common: &Common,
     words: &[String],
     logs: Option<&str>,
-    columns: StatusColumns,
+    style: StatusStyle,
 ) -> Result<(), ExitError> {
     let [from] = words else {
         return Err(ExitError::arguments("snapshot status requires exactly one argument"));
@@ -58,9 +58,16 @@ pub(super) async fn status(
         ExitError { line: format!("{line}\n{error}"), ..error }
     })?;
     let bar = progress::bytes(size.unwrap_or_default());
-    let summary = SummaryBuilder::new(buckets).finish(size, |bytes| bar.inc(bytes as u64));
+    let mut items = 0;
+    let summary = SummaryBuilder::new(buckets).finish(size, |bytes| {
+        items += 1;
+        bar.inc(bytes as u64);
+    });
     bar.finish_and_clear();
-    let summary = summary?;
+    let mut summary = summary?;
+    if style == StatusStyle::Etcd35 {
+        summary.keys = items;
+    }
     let mut report = Report {
         heads: &STATUS_HEADS[..4],
         row: vec![
@@ -80,7 +87,7 @@ pub(super) async fn status(
             summary.hash, summary.revision, summary.keys, summary.size,
         ),
     };
-    if columns == StatusColumns::All {
+    if style == StatusStyle::Current {
         report.heads = &STATUS_HEADS;
         report.json +=
             &format!(r#","version":{}"#, serde_json::Value::from(summary.version.as_str()));
@@ -88,7 +95,10 @@ pub(super) async fn status(
         report.fields.push(("Version", summary.version));
     }
     report.json.push('}');
-    report.print(format)
+    match (style, format) {
+        (StatusStyle::Etcd35, ReportFormat::Table) => report.print_ascii_table(),
+        _ => report.print(format),
+    }
 }
 
 pub(super) async fn hashkv(

@@ -32,7 +32,7 @@ pub use args::Restore;
 use args::{Snapshot, UtlArgs, UtlCommand};
 use clap::CommandFactory;
 use common::Common;
-use database::StatusColumns;
+use database::StatusStyle;
 use keel_tools::command_line;
 use keel_tools::exit::ExitError;
 use keel_wire::messages::{API_VERSION, VERSION};
@@ -67,7 +67,7 @@ async fn run(args: UtlArgs) -> Result<(), ExitError> {
     match args.command {
         UtlCommand::Archive { command } => archive::run(&common, command).await,
         UtlCommand::Snapshot { command: Snapshot::Status { words, wal_dir } } => {
-            database::status(&common, &words, wal_dir.as_deref(), StatusColumns::All).await
+            database::status(&common, &words, wal_dir.as_deref(), StatusStyle::Current).await
         }
         UtlCommand::Snapshot { command: Snapshot::Restore(restore) } => {
             restore::run(&common, *restore).await

@@ -40,6 +40,12 @@ pub(super) struct Report {
 }
 
 impl Report {
+    /// Prints the row as a table of etcd 3.5, which scripts split at `|`.
+    pub(super) fn print_ascii_table(self) -> Result<(), ExitError> {
+        let table = formats::table(self.heads, &[self.row]).replace('│', "|").replace('─', "-");
+        print(&table.replace(|it: char| !it.is_ascii(), "+"))
+    }
+
     /// Prints the row.
     pub(super) fn print(self, format: ReportFormat) -> Result<(), ExitError> {
         print(&match format {

@@ -26,6 +26,16 @@ fn dropped_and_moved_commands_work_as_in_etcd_3_5() {
                 matches!(status.split(", ").collect::<Vec<_>>()[..], [_, it, _, _] if it == revision),
                 "{status}"
             );
+            let old_ctl =
+                Tool::new(release(RELEASES[2]).etcd.with_file_name("etcdctl")).in_dir(dir.path());
+            for format in ["simple", "json", "fields", "table"] {
+                let [status, expected] =
+                    [&ctl, &old_ctl].map(|it| it.ok(&["snapshot", "status", "s.db", "-w", format]));
+                assert!(
+                    status.split_whitespace().eq(expected.split_whitespace()),
+                    "{status}\n{expected}"
+                );
+            }
             put(server.endpoint(), "key", "copied").await;
             server.stop();
             ctl.ok(&["defrag", &data]);
