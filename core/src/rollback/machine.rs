@@ -99,6 +99,7 @@ pub struct Rollback {
     overhead: PageOverhead,
     /// Zero means none.
     quota: u64,
+    token_ttl: Duration,
     /// The size of the store's records at the last tick, and what was added since the newest database was begun.
     /// A deletion or a put of the old value adds far more than its entry has.
     record_bytes: Option<u64>,
@@ -147,6 +148,7 @@ impl Rollback {
             events: VecDeque::new(),
             overhead: PageOverhead::UNKNOWN,
             quota: 0,
+            token_ttl: Duration::MAX,
             record_bytes: None,
             added_bytes: 0,
             is_database_own: false,
@@ -181,6 +183,13 @@ impl Rollback {
     #[must_use]
     pub fn with_quota(self, bytes: i64) -> Rollback {
         Rollback { quota: u64::try_from(bytes).unwrap_or(0), ..self }
+    }
+
+    /// The same for a member with this `--auth-token-ttl`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_token_ttl(self, token_ttl: Duration) -> Rollback {
+        Rollback { token_ttl, ..self }
     }
 
     /// What a budget allows etcd's files.
@@ -306,7 +315,11 @@ impl Rollback {
         if matches!(self.phase, Active | Resuming) {
             self.planner.options.file_bytes = self.write_limits(own).log_file_bytes;
             self.planner.options.age_max = if self.is_database_own {
-                age_max(self.database_bytes, self.next_bytes)
+                age_max(
+                    self.database_bytes,
+                    self.next_bytes,
+                    self.planner.replays_login().then_some(self.token_ttl),
+                )
             } else {
                 AGE_MIN
             };

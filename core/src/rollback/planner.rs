@@ -2,6 +2,7 @@
 
 use super::files::{EtcdFile, EtcdOp, EtcdRecord, RollbackOptions};
 use super::renewal::REVOCATION_BYTES;
+use crate::auth::Request;
 use crate::command::{AlarmKind, Command};
 use crate::entry::{Entry, HardState, Payload, Write};
 use crate::limits::GROUP_BYTES;
@@ -108,6 +109,8 @@ pub struct RollbackPlanner {
     database_due: Option<Instant>,
     /// The leases that end in the log after the newest database.
     revocations: u64,
+    /// The newest entry that issues a simple token.
+    last_login: Index,
     postponed_until: Instant,
     now: Instant,
 }
@@ -132,6 +135,7 @@ impl RollbackPlanner {
             commit_due: None,
             database_due: None,
             revocations: 0,
+            last_login: Index(0),
             postponed_until: Instant(0),
             now: Instant(0),
         }
@@ -187,6 +191,11 @@ impl RollbackPlanner {
             || view.cluster != self.end.cluster
             // etcd 3.5 forgets all alarms when it replays the end of one.
             || view.alarms != self.end.alarms
+    }
+
+    /// Whether etcd's replay would issue a token.
+    pub(super) fn replays_login(&self) -> bool {
+        self.last_login > self.end.database
     }
 
     /// Makes the next database due.
@@ -304,6 +313,11 @@ impl RollbackPlanner {
             append_write(write, &mut hard, &mut self.end.last, &mut records);
             bytes += records[known..].iter().map(EtcdRecord::bytes).sum::<u64>();
             self.revocations += write.entries.iter().filter(|it| is_revocation(it)).count() as u64;
+            self.last_login = write
+                .entries
+                .iter()
+                .rfind(|it| issues_token(it))
+                .map_or(self.last_login, |it| it.index);
             count += 1;
         }
         if count == 0 && self.commit_due.is_none_or(|due| due > self.now) {
@@ -426,6 +440,12 @@ impl RollbackPlanner {
 
 fn is_revocation(entry: &Entry) -> bool {
     matches!(&entry.payload, Payload::Command(it) if matches!(*it.command, Command::Revoke { .. }))
+}
+
+fn issues_token(entry: &Entry) -> bool {
+    let Payload::Command(proposal) = &entry.payload else { return false };
+    let Command::Auth(request) = &*proposal.command else { return false };
+    matches!(&**request, Request::Authenticate { prefix, .. } if !prefix.is_empty())
 }
 
 /// Adds the records of a write, except for its commit index.

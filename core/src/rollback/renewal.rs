@@ -43,14 +43,16 @@ impl PageOverhead {
     }
 }
 
-/// For how long a database may lack a write before the next one begins, given the lengths of both.
-pub(super) fn age_max(old_bytes: u64, next_bytes: u64) -> Duration {
+/// For how long a database may lack a write before the next one begins, given the lengths of both. A replay gives
+/// the tokens in the log a new life, so the next one has to be in place before their `token_ttl` is over.
+pub(super) fn age_max(old_bytes: u64, next_bytes: u64, token_ttl: Option<Duration>) -> Duration {
     let cost = next_bytes + RENEWAL_OVERHEAD;
     // The operator of a store that has shrunk waits for the disk space.
     if cost <= old_bytes / 4 {
         AGE_MIN
     } else {
-        Duration::from_secs(cost / BYTES_PER_SECOND).min(AGE_MAX)
+        Duration::from_secs(cost / BYTES_PER_SECOND)
+            .min(token_ttl.map_or(AGE_MAX, |ttl| (ttl / 4 * 3).clamp(AGE_MIN, AGE_MAX)))
     }
 }
 
@@ -77,7 +79,21 @@ mod tests {
     fn age_costs_about_700_mb_or_one_database_a_day_unless_the_store_has_shrunk() {
         for (old, next, seconds) in [(0, 0, 16), (20, 20, 2457), (2000, 2000, 86_400), (100, 20, 5)]
         {
-            assert_eq!(age_max(old * MB, next * MB).as_secs(), seconds, "from {old} to {next} MB");
+            assert_eq!(
+                age_max(old * MB, next * MB, None).as_secs(),
+                seconds,
+                "from {old} to {next} MB"
+            );
+        }
+    }
+
+    #[test]
+    fn a_login_leaves_the_log_before_its_token_can_expire() {
+        for (ttl, seconds) in [(1, 5), (300, 225), (1 << 40, 2457)] {
+            assert_eq!(
+                age_max(20 * MB, 20 * MB, Some(Duration::from_secs(ttl))).as_secs(),
+                seconds
+            );
         }
     }
 

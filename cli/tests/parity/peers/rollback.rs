@@ -12,6 +12,8 @@ use keel_testing::files::{self, temp_dir};
 use keel_testing::history::History;
 use keel_testing::releases::RELEASES;
 use keel_testing::server::Server;
+use keel_testing::tool::Tool;
+use keel_testing::wait::until;
 use keel_testing::{assert_contains, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::path::Path;
@@ -244,4 +246,43 @@ fn damage_etcds_log(member: &Server) {
     let value = bytes.windows(5).position(|it| it == b"value").expect("the log holds a value");
     bytes[value] ^= 1;
     files::write(&log, bytes);
+}
+
+#[test]
+fn a_token_that_has_expired_stays_so_after_a_kill_and_a_rollback() {
+    const FLAGS: [&str; 2] = ["--auth-token-ttl=8", "--bcrypt-cost=4"];
+    with_peers(async |etcd| {
+        let dir = temp_dir();
+        let mut member = start("default", &etcd.etcd, dir.path(), &FLAGS).await;
+        // For its age alone, a database of this size is renewed only after ten minutes.
+        for nth in 0..5 {
+            ask(member.endpoint(), &sized_put_request(&nth.to_string(), 1 << 20)).await;
+        }
+        for command in ["user add root:secret", "user grant-role root root", "auth enable"] {
+            member.ctl().ok(command);
+        }
+        replace(&mut member, &ours(), &FLAGS).await;
+        let mut token = String::new();
+        // The first renewal is that after a start.
+        for _ in 0..2 {
+            let database = || {
+                std::fs::metadata(member.data_dir().join("member/snap/db"))
+                    .and_then(|it| it.modified())
+                    .ok()
+            };
+            let (before, login) = (
+                database(),
+                pb::AuthenticateRequest { name: "root".into(), password: "secret".into() },
+            );
+            token = ask(member.endpoint(), &login).await.token;
+            until("the database is renewed", async || (database() != before).then_some(())).await;
+        }
+        replace(&mut member, &etcd.etcd, &FLAGS).await;
+        let (header, url) =
+            (format!("Authorization: {token}"), format!("{}/v3/kv/range", member.endpoint()));
+        assert_contains(
+            &Tool::new("curl").ok(&["-s", "-H", &header, "-d", r#"{"key":"YQ=="}"#, &url]),
+            "invalid auth token",
+        );
+    });
 }

@@ -60,7 +60,9 @@ impl StoredRollback {
             let text = "--compact-at-quota keeps more history than fits etcd's quota: compact before a rollback, or give etcd a larger one";
             logger.warn(text, &[]);
         }
-        Ok(Some(RollbackRunner::new(rollback.with_quota(config.node.quota_bytes), writer, logger)))
+        let rollback =
+            rollback.with_quota(config.node.quota_bytes).with_token_ttl(config.authentication.ttl);
+        Ok(Some(RollbackRunner::new(rollback, writer, logger)))
     }
 }
 
