@@ -15,7 +15,7 @@ use super::{ArchiveTask, SnapshotInfo, TaskResult};
 use crate::storage::wal::{LogSource, Unreadable};
 use crate::types::{Index, Instant, NodeId, Term};
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -313,6 +313,18 @@ impl ArchivePlanner {
             self.job = Some(job);
             Some(task)
         })
+    }
+
+    /// Checks that its parts agree. It is for simulations.
+    #[doc(hidden)]
+    pub fn assert_invariants(&self) {
+        let lines = BTreeSet::from_iter(self.bridges.iter().map(|bridge| bridge.earlier.line));
+        assert_eq!(lines.len(), self.bridges.len(), "a line has one bridge");
+        if let ArchiveDuty::Write(writer) = &self.duty {
+            assert!(self.writes, "a member writes a line only in its turn");
+            assert!(lines.last() < Some(&writer.end.line), "bridges begin at earlier lines");
+            writer.assert_invariants();
+        }
     }
 
     fn assert_allowed(&self, task: &ArchiveTask) {

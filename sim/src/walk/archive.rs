@@ -89,6 +89,7 @@ impl SharedArchive {
         archiver.planner.set_leaderless(now, life.node.status().leader == NodeId::NONE);
         archiver.hear_formats(&formats, life.node.view().cluster.members.keys());
         let task = archiver.planner.poll(now, date, writes);
+        archiver.planner.assert_invariants();
         let mut question: Option<NodeQuestion> = None;
         match task {
             None => {}

@@ -205,6 +205,31 @@ impl TimelineWriter {
         writer
     }
 
+    pub(in crate::archive) fn assert_invariants(&self) {
+        let read = self.run.as_ref().map_or(self.end.last, |run| run.name.last);
+        assert!(
+            read == Index(0) || self.cursor.next_index() == read.next(),
+            "the next run follows entry {read:?}"
+        );
+        if let Some(CheckpointUpload { folder, manifest, piece, size }) = &self.upload {
+            let stored = manifest.pieces.len() as u64 - u64::from(piece.is_some());
+            assert!(
+                (stored..=stored + 1).contains(&size.objects),
+                "it counts each piece, and the manifest"
+            );
+            assert!(
+                manifest.bytes() <= manifest.snapshot.bytes,
+                "the pieces are those of one snapshot"
+            );
+            assert_eq!(
+                folder.index, self.checkpoint_index,
+                "only the newest checkpoint is written"
+            );
+            assert!(self.abandoned.is_empty(), "the pieces of the one before are deleted first");
+        }
+        self.verifier.ledger.assert_invariants();
+    }
+
     /// Whether the snapshot is still being read.
     pub(in crate::archive) fn reads_snapshot(&self) -> bool {
         self.upload.as_ref().is_some_and(|upload| !upload.is_read())

@@ -74,6 +74,14 @@ impl RunLedger {
     pub(super) fn forget_before(&mut self, index: Index) {
         let first = Index(index.0.saturating_sub(RUN_ENTRIES_MAX as u64));
         self.sizes = self.sizes.split_off(&(first, 0));
+        self.superseded = self.superseded.split_off(&(first, 0));
+    }
+
+    pub(in crate::archive) fn assert_invariants(&self) {
+        assert!(
+            self.superseded.iter().all(|key| self.sizes.contains_key(key)),
+            "a superseded run is in the tally"
+        );
     }
 
     /// The runs that begin at an entry or before it.
