@@ -50,9 +50,9 @@ impl VoterFacts {
     pub(super) fn check_room(&self) -> Result<(), String> {
         if self.quota > 0 && self.bytes_in_use > self.quota / 100 * QUOTA_PERCENT_MAX {
             return Err(format!(
-                "{} uses over {QUOTA_PERCENT_MAX}% of its quota, and would grow while it sends a \
-                 snapshot: compact, or raise the quota",
-                self.url
+                "{} uses over {QUOTA_PERCENT_MAX}% of its quota of {} bytes, and would grow while it sends a \
+                 snapshot: compact, or raise the quota; if it has a larger one, give the shadow its --quota-backend-bytes",
+                self.url, self.quota
             ));
         }
         Ok(())

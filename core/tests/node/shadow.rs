@@ -1,9 +1,9 @@
-//! Tests of a shadow, whose leader is played by the test.
+//! Tests of a shadow, beside a leader that is played by the test or restored from backups.
 
-use crate::{boot, config};
+use crate::{ME, boot, config};
 use keel_core::command::{AlarmAction, AlarmKind, Command};
-use keel_core::entry::{Entry, Payload, Proposal};
-use keel_core::node::{Config, Node};
+use keel_core::entry::{Entry, HardState, Payload, Proposal};
+use keel_core::node::{Boot, Config, Node};
 use keel_core::raft::{Body, Change, ChangeStep, Message};
 use keel_core::rng::Rng;
 use keel_core::shadow::{
@@ -11,6 +11,7 @@ use keel_core::shadow::{
     snapshot_delay, transfer_timeout,
 };
 use keel_core::{Index, Input, Instant, Mark, NodeId, Output, Resources, Term, Ticket};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -235,4 +236,108 @@ fn in_any_order_of_offers_promotions_and_restores_it_spares_the_leader_and_the_q
             }
         }
     }
+}
+
+/// A sole voter and its shadow, whose messages and writes take no time.
+struct ShadowedCluster {
+    nodes: [Node; 2],
+    /// What the voter has on its disk.
+    disk: (HardState, Vec<Entry>),
+    now: Instant,
+}
+
+impl ShadowedCluster {
+    fn new() -> ShadowedCluster {
+        let Boot { hard, mut entries, .. } = boot(1);
+        entries.push(Entry {
+            term: Term(1),
+            index: Index(2),
+            payload: change(ChangeStep::AddLearner(SHADOW)),
+        });
+        let disk = (HardState { commit: Index(2), ..hard }, entries);
+        ShadowedCluster {
+            nodes: [ME, SHADOW].map(|id| start(id, disk.clone(), Instant(0))),
+            disk,
+            now: Instant(0),
+        }
+    }
+
+    fn restore_voter(&mut self, disk: (HardState, Vec<Entry>)) {
+        (self.nodes[0], self.disk) = (start(ME, disk.clone(), self.now), disk);
+    }
+
+    /// Gives the voter an input after a heartbeat's time, and checks each message of the shadow that follows.
+    fn step(&mut self, input: Input) {
+        self.now = self.now.after(config().heartbeat);
+        let mut inputs = VecDeque::from([(0, Input::Tick), (1, Input::Tick), (0, input)]);
+        for _ in 0..1000 {
+            let Some((at, input)) = inputs.pop_front() else { return };
+            self.nodes[at].step(self.now, input);
+            while let Some(output) = self.nodes[at].poll() {
+                match output {
+                    Output::Persist { mark, write } => {
+                        if at == 0 {
+                            self.disk.0 = write.hard.unwrap_or(self.disk.0);
+                            self.disk.1.extend(write.entries);
+                        }
+                        inputs.push_back((at, Input::Persisted { mark }));
+                    }
+                    Output::Send { message, .. } => {
+                        assert!(
+                            at == 0 || self.is_harmless(&message),
+                            "the shadow sends {message:?}"
+                        );
+                        inputs.push_back((1 - at, Input::Peer { from: [ME, SHADOW][at], message }));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        panic!("the messages do not end");
+    }
+
+    /// Whether a message neither deposes the voter nor acknowledges what that lacks.
+    fn is_harmless(&self, message: &Message) -> bool {
+        let (_, last) = self.nodes[0].last_entry();
+        message.term <= self.nodes[0].status().term
+            && !matches!(message.body, Body::AppendAck { index, reject: None } if index > last)
+    }
+}
+
+fn start(id: NodeId, (hard, entries): (HardState, Vec<Entry>), now: Instant) -> Node {
+    let resources = Resources::default().shadowing(id == SHADOW);
+    Node::with_resources(
+        Config { id, ..config() },
+        Boot { hard, entries, ..boot(1) },
+        7,
+        now,
+        resources,
+    )
+}
+
+#[test]
+fn a_shadow_does_no_harm_whenever_its_cluster_is_restarted_or_restored() {
+    let mut shadows_ahead = 0;
+    for seed in 0..100 {
+        let (mut cluster, mut rng) = (ShadowedCluster::new(), Rng::new(seed));
+        let mut backup = cluster.disk.clone();
+        for nth in 1..200 {
+            match rng.below(30) {
+                0 => backup = cluster.disk.clone(),
+                1 => cluster.restore_voter(backup.clone()),
+                2 => cluster.restore_voter(cluster.disk.clone()),
+                _ => cluster
+                    .step(Input::Propose { proposal: Proposal { ticket: Ticket(nth), ..alarm() } }),
+            }
+        }
+        (0..30).for_each(|_| cluster.step(Input::Tick));
+        let [voter, shadow] = cluster.nodes.each_ref().map(Node::status);
+        assert_eq!(
+            (voter.leader, voter.applied),
+            (ME, cluster.nodes[0].last_entry().1),
+            "seed {seed}"
+        );
+        shadows_ahead += usize::from(shadow.applied > voter.applied);
+    }
+    assert!(shadows_ahead > 0, "no restore has lost entries of a shadow");
 }

@@ -68,6 +68,11 @@ pub(super) fn spawn(
     thread::Builder::new().name(String::from("keel-shadow")).spawn(move || {
         // This thread holds a sender, so only a promotion ends the events.
         if let Some(ShadowEvent::Started(member)) = events.blocking_recv() {
+            let mut record = record;
+            // Version 0.4.0 did not note the revision, so any key may be from its snapshot.
+            if record.entries_skipped > 0 && record.snapshot_revision == 0 {
+                record.snapshot_revision = member.handle().latest().kv.revision();
+            }
             let trial = Trial {
                 config,
                 shadow: shadow.clone(),
