@@ -15,7 +15,7 @@ pub struct StoredCopy {
     pub label: Option<String>,
 }
 
-/// A disk's quarantine. It can be used while the disk is at work, by one call at a time.
+/// A disk's quarantine. It can be used while the disk is at work.
 pub trait Quarantine: Send + Sync {
     /// The copies, in ascending order.
     fn list(&self) -> Pending<Vec<StoredCopy>>;

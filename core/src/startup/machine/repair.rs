@@ -2,6 +2,7 @@
 
 use super::{INSTALLATION, StartMachine};
 use crate::autopilot::{Survey, share_request_ids};
+use crate::startup::DirContents;
 use crate::startup::StartAction::{Ask, Fetch, Propose, Quarantine, Record};
 use crate::startup::StartPhase::Repairing;
 use crate::startup::rejoin::PeerList;
@@ -70,7 +71,12 @@ impl StartMachine {
             return self.propose(rejoin, &urls, lists);
         };
         let source = StateSource::Repair { id: rejoin.id, cluster: list.clone() };
-        self.plan.extend([Fetch(source), Quarantine(None)].into_iter().chain(INSTALLATION));
+        let reason = self
+            .defect
+            .as_ref()
+            .map(|(reason, _)| *reason)
+            .filter(|_| self.contents == DirContents::Member);
+        self.plan.extend([Fetch(source), Quarantine(reason)].into_iter().chain(INSTALLATION));
     }
 
     /// Takes a voter's place under a leader without the autopilot.

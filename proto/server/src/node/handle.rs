@@ -70,6 +70,8 @@ pub struct PublishedState {
     pub(crate) health: PublishedHealth,
     /// Gets a permit when writes need the disk space that old views hold.
     pub(crate) room_demand: tokio::sync::Semaphore,
+    /// Whether writes need all the disk space that can be freed.
+    pub(crate) lacks_room: AtomicBool,
     /// Which peers take extensions. The peer port writes it, since `PeerInput` cannot grow.
     extension_takers: Mutex<BTreeMap<NodeId, bool>>,
     /// The newest format of the archive that each peer reads. The peer port writes it, too.
@@ -96,6 +98,7 @@ impl PublishedState {
             database_version: Mutex::default(),
             health: PublishedHealth::default(),
             room_demand: tokio::sync::Semaphore::new(0),
+            lacks_room: AtomicBool::new(false),
             extension_takers: Mutex::default(),
             archive_formats: Mutex::default(),
             tokens,
@@ -244,6 +247,10 @@ impl Handle {
 
     pub(crate) async fn until_redirects_with(&self, condition: HealthCondition) {
         let _closed = self.shared.health.redirection(condition).await;
+    }
+
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.shared.lacks_room.load(Ordering::Relaxed)
     }
 
     pub(crate) async fn until_room_is_demanded(&self) {

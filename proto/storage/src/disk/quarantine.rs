@@ -6,6 +6,7 @@ use crate::data_dir::volume::{cannot, copies_home, entries, rename};
 use keel_host::disk::DiskFailure;
 use keel_host::quarantine::{Pending, Quarantine, StoredCopy};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::{fs, io, thread};
 use tokio::sync::oneshot;
 
@@ -15,6 +16,9 @@ pub(super) const QUARANTINED: &str = "damaged-";
 const DELETED: &str = "deleted-";
 /// It lies in `member`, and moves with it.
 const LABEL_FILE: &str = "keel.quarantine";
+
+/// The autopilot and a member that lacks room may both be deleting a copy.
+static JOBS: Mutex<()> = Mutex::new(());
 
 #[derive(Clone, Debug)]
 pub(super) struct QuarantineDir {
@@ -106,7 +110,10 @@ impl QuarantineDir {
         let (this, (done, pending)) = (self.clone(), oneshot::channel());
         // Without a thread the channel closes, which tells the caller.
         let thread = thread::Builder::new().name(String::from("keel-quarantine"));
-        let _ = thread.spawn(move || drop(done.send(job(&this))));
+        let _ = thread.spawn(move || {
+            let _alone = JOBS.lock();
+            drop(done.send(job(&this)));
+        });
         pending
     }
 }

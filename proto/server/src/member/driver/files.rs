@@ -170,6 +170,7 @@ impl<H: Host> MemberFiles<H> {
         if self.planner.is_disk_short() {
             self.disk.reclaim();
         }
+        publisher.set_lacks_room(self.planner.lacks_room());
         if self.planner.lacks_room() {
             node.demand_room();
         }

@@ -57,6 +57,10 @@ impl StatePublisher {
         self.shared.set_listed();
     }
 
+    pub(super) fn set_lacks_room(&self, lacks_room: bool) {
+        self.shared.lacks_room.store(lacks_room, std::sync::atomic::Ordering::Relaxed);
+    }
+
     pub(super) fn demand_room(&self) {
         self.shared.room_demand.add_permits(1);
     }

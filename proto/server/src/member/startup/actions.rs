@@ -12,7 +12,7 @@ use crate::member::config::{AutopilotConfig, Config, InitialMembership};
 use crate::member::links::member_list;
 use crate::member::listen::peers::EarlyPorts;
 use crate::member::rollback::{self, PendingImport, Reading, RollbackRunner, has_etcd_files};
-use crate::member::storage::record;
+use crate::member::storage::{cluster_of_log, record};
 use futures_util::future::LocalBoxFuture;
 use keel_core::autopilot::{
     CopyLabel, Descent, MemberStage, QuarantineReason, empty_state, first_state, revision_bump,
@@ -402,7 +402,11 @@ impl Starter<'_> {
         let label = std::mem::take(&mut self.kept.label);
         if let Some(reason) = reason {
             let reached = self.reached_revision();
-            label_files(self.disk, CopyLabel { reason, reached, ..label }, self.logger);
+            let cluster = Some(label.cluster)
+                .filter(|it| *it != 0)
+                .or_else(|| cluster_of_log(self.disk))
+                .unwrap_or(0);
+            label_files(self.disk, CopyLabel { reason, reached, cluster, ..label }, self.logger);
         }
         self.kept.member = None;
         self.kept.quarantine = self.disk.set_aside()?;

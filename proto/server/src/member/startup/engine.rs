@@ -12,6 +12,7 @@ use crate::member::links::PeerLinks;
 use crate::member::listen::peers::PeerServices;
 use crate::member::monitor::collector::Collector;
 use crate::member::monitor::health_log::HealthLog;
+use crate::member::monitor::holders;
 use crate::member::monitor::lifecycle_log;
 use crate::member::monitor::notes::Notes;
 use crate::member::monitor::quota_warning::QuotaWarning;
@@ -165,6 +166,16 @@ impl Engine {
         let patience = mine.election + Duration::from_secs(1);
         let turn = turn.map(|turn| (turn, config.unarchived_bytes_max()));
         let scrubber = Scrubber::new(logger, &metrics);
+        if let Some(quarantine) = disk.quarantine() {
+            let time = host.runtime.time().clone();
+            host.runtime.spawn(holders::release_copies(
+                quarantine,
+                handle.clone(),
+                time,
+                logger.clone(),
+                stop.clone(),
+            ));
+        }
         let files = MemberFiles::new(host.runtime.clone(), planner, disk, rollback, turn, scrubber);
         let mut links = PeerLinks::new(
             host,

@@ -17,7 +17,7 @@ use crate::member::listen::early_ports::Handover;
 use crate::member::listen::shard::{Ready, Shard, ShardResults};
 use crate::member::monitor::collector::Collector;
 use crate::member::monitor::corruption::Corruption;
-use crate::member::monitor::{memory_limit, old_views};
+use crate::member::monitor::{holders, memory_limit};
 use crate::member::runtime::ServerRuntime;
 use crate::telemetry::audit::AuditLog;
 use crate::{Handle, HubHandle, Metrics, Services};
@@ -110,7 +110,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     let (engine, peers, driver) = engine.await?;
     let Engine { handle, info, finish, collector, archive } = engine;
     let admission = Admission::new(config.limits.memory_bytes, Some(metrics.held_back()));
-    host.spawn(old_views::release_on_demand(
+    host.spawn(holders::release_views(
         admission.clone(),
         handle.clone(),
         logger.clone(),
