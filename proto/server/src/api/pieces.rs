@@ -35,14 +35,6 @@ pub(super) const PIECE_BYTES: usize = 32 * 1024;
 /// The size of a piece while its connection is short of memory. Each response that is not read keeps one.
 const SMALL_PIECE_BYTES: usize = 4 * 1024;
 
-/// The pieces that are encoded in one turn, which take about a millisecond with TLS. With fewer, a list crawls beside
-/// many writers. With twice as many, small calls wait noticeably longer beside lists.
-const PIECES_PER_TURN: usize = 16;
-
-/// The same for events in memory, which are only copied. A stream must get its whole window between two
-/// batches of writes, or it falls behind.
-const EVENT_PIECES_PER_TURN: usize = 32;
-
 /// The memory of a compression in progress.
 const ENCODER_BYTES: usize = 384 * 1024;
 
@@ -98,8 +90,6 @@ enum Part {
 pub(super) struct Pieces {
     encoding: Encoding,
     account: Account,
-    sent: usize,
-    per_turn: usize,
     compression: WhenCompressed,
     memory: Option<Charge>,
     /// What its lists take.
@@ -281,15 +271,7 @@ impl Pieces {
         let prefix = [&[u8::from(is_compressed)], &(len as u32).to_be_bytes()[..]].concat();
         encoding.parts.push_front(Part::Fields(prefix));
         let (account, compression) = (account.clone(), WhenCompressed::Charge);
-        Ok(Pieces {
-            encoding,
-            account,
-            sent: 0,
-            per_turn: PIECES_PER_TURN,
-            compression,
-            memory,
-            _grant: None,
-        })
+        Ok(Pieces { encoding, account, compression, memory, _grant: None })
     }
 
     /// A watch response, of which `fields` has all but the events. `memory` is what they take, if they
@@ -303,12 +285,12 @@ impl Pieces {
         let mut encoding = Encoding::of(fields);
         encoding.len += events.left() as u64;
         encoding.parts.push_back(Part::Events(Box::new(events)));
-        let (compression, per_turn) = match memory {
-            Some(_) => (WhenCompressed::Replace, EVENT_PIECES_PER_TURN),
-            None => (WhenCompressed::Skip, PIECES_PER_TURN),
+        let compression = match memory {
+            Some(_) => WhenCompressed::Replace,
+            None => WhenCompressed::Skip,
         };
         let pieces = Pieces::new(encoding, false, account, memory)?;
-        Ok(Pieces { compression, per_turn, ..pieces })
+        Ok(Pieces { compression, ..pieces })
     }
 
     /// A message whose last field is a version.
@@ -331,13 +313,12 @@ impl Pieces {
     /// The next piece, which is not empty; `None` after the last one.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         while !self.encoding.parts.is_empty() {
-            self.sent += 1;
-            if self.sent.is_multiple_of(self.per_turn) {
-                self.account.turn().await;
-            }
+            self.account.await_output_room().await;
             let has_room = self.account.has_room_to_keep(PIECE_BYTES);
             let piece =
                 self.encoding.next_piece(if has_room { PIECE_BYTES } else { SMALL_PIECE_BYTES })?;
+            // A short one may have passed over many keys.
+            self.account.count_output(piece.len().max(PIECE_BYTES));
             if !piece.is_empty() {
                 return Ok(Some(piece));
             }

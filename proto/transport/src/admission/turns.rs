@@ -2,7 +2,8 @@
 //! other tasks. So a small request or a heartbeat waits for one turn, however many large reads there are.
 //!
 //! A turn is not held and not returned: a call that is not polled, because its client does not read, delays
-//! nobody.
+//! nobody. For the same reason large responses share one budget of bytes, which each look refills. With one each, all
+//! that had waited for their clients could send at once.
 
 use super::waiters::Waiters;
 use super::{Account, Grant, Outcome, Resource, Stage};
@@ -10,11 +11,16 @@ use keel_core::mvcc::{KvView, ViewMark};
 use keel_core::steps::Steps;
 use keel_host::{Host, yield_now, yield_to_sockets};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use tokio::sync::mpsc;
 use tonic::Status;
 
 /// The steps of the core in one turn: about a millisecond.
 const STEPS_PER_TURN: usize = 4;
+
+/// The bytes of large responses between two looks, which take about a millisecond with TLS. With fewer, a list crawls
+/// beside many writers.
+const OUTPUT_PER_TURN: usize = 512 * 1024;
 
 /// The turns of one shard; clones share them.
 #[derive(Clone, Debug)]
@@ -22,29 +28,38 @@ pub(super) struct Turns {
     waiters: Arc<Waiters<(), ()>>,
     /// Tells the shard's task that somebody waits.
     bell: mpsc::Sender<()>,
+    /// The bytes since the last look that this task knows of.
+    output: Arc<AtomicUsize>,
 }
 
 impl Turns {
     /// Gives turns on the thread of this host, on which this is called.
     pub(super) fn run_by(host: &impl Host) -> Turns {
+        let (turns, task) = Turns::with_task();
+        host.spawn(task);
+        turns
+    }
+
+    fn with_task() -> (Turns, impl Future<Output = ()>) {
         let (bell, mut rung) = mpsc::channel(1);
-        let turns = Turns { waiters: Arc::default(), bell };
-        let waiters = Arc::clone(&turns.waiters);
-        host.spawn(async move {
+        let turns = Turns { waiters: Arc::default(), bell, output: Arc::default() };
+        let (waiters, output) = (Arc::clone(&turns.waiters), Arc::clone(&turns.output));
+        let task = async move {
             while rung.recv().await.is_some() {
                 while waiters.grant_first(|()| Some(())) {
                     yield_to_sockets().await;
+                    output.store(0, Relaxed);
                 }
             }
-        });
-        turns
+        };
+        (turns, task)
     }
 }
 
 impl Account {
     /// Waits for a turn.
     pub async fn turn(&self) {
-        let Some(turns) = self.0.as_ref().and_then(|account| account.turns.as_ref()) else {
+        let Some(turns) = self.turns() else {
             return yield_now().await;
         };
         let entered = |has_others| {
@@ -55,6 +70,27 @@ impl Account {
             let _ = turns.bell.try_send(());
         };
         turns.waiters.wait((self.flow(), 1), (), entered).await;
+    }
+
+    /// Waits until the shard may encode another piece of a large response.
+    #[doc(hidden)]
+    pub async fn await_output_room(&self) {
+        // A turn is always worth one piece, or others could take the whole budget each time.
+        if self.turns().is_some_and(|turns| turns.output.load(Relaxed) >= OUTPUT_PER_TURN) {
+            self.turn().await;
+        }
+    }
+
+    /// Counts such a piece.
+    #[doc(hidden)]
+    pub fn count_output(&self, bytes: usize) {
+        if let Some(turns) = self.turns() {
+            turns.output.fetch_add(bytes, Relaxed);
+        }
+    }
+
+    fn turns(&self) -> Option<&Turns> {
+        self.0.as_ref()?.turns.as_ref()
     }
 
     /// Reads a view in turns, with the memory that this asks for. Returns the result, and what it still holds.
@@ -97,6 +133,52 @@ impl Account {
                     return Ok(result);
                 }
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admission::Admission;
+    use keel_core::rng::Rng;
+    use keel_host::fixed::now;
+    use std::cell::Cell;
+
+    const PIECE: usize = 32 * 1024;
+
+    #[test]
+    fn responses_share_one_budget_between_two_looks_and_none_starves() {
+        for count in [1, 40, 400] {
+            let (turns, task) = Turns::with_task();
+            let admission = Admission { turns: Some(turns), ..Admission::new(1 << 30, None) };
+            let sent = vec![Cell::new(0); count];
+            let respond = async |sent: &Cell<usize>| {
+                let account = admission.open("client:1");
+                loop {
+                    account.await_output_room().await;
+                    account.count_output(PIECE);
+                    sent.update(|bytes| bytes + PIECE);
+                    yield_now().await;
+                }
+            };
+            let mut responses: Vec<_> = sent.iter().map(|sent| Box::pin(respond(sent))).collect();
+            let (mut task, mut rng, total) =
+                (Box::pin(task), Rng::new(1), || sent.iter().map(Cell::get).sum::<usize>());
+            for _look in 0..100 + count {
+                let before = total();
+                for response in &mut responses {
+                    // Its client takes some pieces, or none.
+                    (0..rng.below(20)).for_each(|_| assert!(now(&mut *response).is_none()));
+                }
+                assert!(
+                    total() - before <= OUTPUT_PER_TURN + 4 * PIECE,
+                    "{count} responses send {}",
+                    total() - before
+                );
+                assert!(now(&mut task).is_none());
+            }
+            assert!(sent.iter().all(|bytes| bytes.get() > 0), "one of {count} starves");
         }
     }
 }
