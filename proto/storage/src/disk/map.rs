@@ -7,18 +7,21 @@
 
 use super::fault::NamedMapping;
 use crate::mapped::too_short;
-use crate::tuning::{self, ThreadBlocks, TuningCall, thread_blocks};
+use crate::tuning::{self, TuningCall, thread_blocks};
 use bytes::Bytes;
 use keel_core::disk::File;
 use memmap2::{Advice, MmapOptions, MmapRaw};
 use rustix::param::page_size;
 use std::cell::Cell;
 use std::fs;
-use std::io;
+use std::io::{self, Seek, SeekFrom};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
+
+/// How much of a segment one check of its pages stands for. They are evicted and read ahead in larger runs.
+const CHECKED_BYTES: usize = 64 * 1024;
 
 /// A mapping that is registered, so that a read error names its file.
 #[derive(Debug)]
@@ -39,6 +42,8 @@ pub(super) struct MappedTail {
     file: File,
     handle: Arc<fs::File>,
     mapping: NamedMap,
+    /// The part whose pages were last checked.
+    checked: Range<u64>,
 }
 
 impl MappedTail {
@@ -48,17 +53,28 @@ impl MappedTail {
         // Read-ahead at a fault would create large folios.
         let _ = map.advise(Advice::Random);
         let named = NamedMapping::for_writing(&handle, map.as_ptr(), map.len());
-        Ok(MappedTail { file, handle, mapping: NamedMap { _named: named, map } })
+        Ok(MappedTail { file, handle, mapping: NamedMap { _named: named, map }, checked: 0..0 })
     }
 
     /// Whether file and mapping reach as far as a batch. If somebody has truncated the file, a copy into its
     /// last page would be lost without a signal.
     pub(super) fn covers(&self, at: u64, len: usize) -> bool {
-        let file_len = self.handle.metadata().map_or(0, |about| about.len());
+        // Not `stat`: once a file's times were read, Linux updates its inode at the next write.
+        let file_len = (&*self.handle).seek(SeekFrom::End(0)).unwrap_or(0);
         at + len as u64 <= file_len.min(self.mapping.map.len() as u64)
     }
 
-    /// Whether all pages of a batch are in memory, so that a copy would not wait for the device. Where the
+    /// If a batch leaves the checked part, begins the next one with it and returns the length of that.
+    pub(super) fn begin_check(&mut self, at: u64, len: usize) -> Option<usize> {
+        if self.checked.contains(&at) && at + len as u64 <= self.checked.end {
+            return None;
+        }
+        let len = len.max(CHECKED_BYTES).min(self.mapping.map.len().saturating_sub(at as usize));
+        self.checked = at..at + len as u64;
+        Some(len)
+    }
+
+    /// Whether all pages of a part are in memory, so that a copy would not wait for the device. Where the
     /// kernel must not be asked they are presumed to be, and the copy shows whether they were.
     pub(super) fn is_in_memory(&self, at: u64, len: usize) -> bool {
         if !TuningCall::Mincore.is_survivable() {
@@ -87,9 +103,8 @@ impl MappedTail {
         let _ = self.handle.write_at(&[], 0);
     }
 
-    /// Copies pieces to offset `at`, one after the other. Returns the blocks that this has read and made dirty.
-    pub(super) fn write(&mut self, at: u64, pieces: &[Bytes]) -> io::Result<ThreadBlocks> {
-        let before = thread_blocks();
+    /// Copies pieces to offset `at`, one after the other.
+    pub(super) fn write(&mut self, at: u64, pieces: &[Bytes]) -> io::Result<()> {
         let start = usize::try_from(at).expect("a segment fits in memory");
         let mut at = start;
         for piece in pieces {
@@ -110,7 +125,7 @@ impl MappedTail {
         if cfg!(not(target_os = "linux")) {
             self.mapping.map.flush_range(start, at - start)?;
         }
-        Ok(thread_blocks().since(before))
+        Ok(())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::Files;
 use crate::disk::map::MappedTail;
-use crate::tuning::ThreadBlocks;
+use crate::tuning::{ThreadBlocks, thread_blocks};
 use bytes::Bytes;
 use keel_core::disk::File;
 use keel_core::limits::PAGE;
@@ -32,11 +32,16 @@ impl Files {
         let tail = tail.insert(mapped.map_err(|e| self.failure("map", file, e))?);
         let len = pieces.iter().map(Bytes::len).sum();
         tail.wait_until_thawed();
-        let is_fit = tail.covers(at, len) && (!is_auto || tail.is_in_memory(at, len));
+        let checked = tail.begin_check(at, len).filter(|_| is_auto);
+        let is_fit = tail.covers(at, len) && checked.is_none_or(|len| tail.is_in_memory(at, len));
         // A large batch would take a fault for each of its pages.
         let is_mappable = if is_fit && !(is_auto && GroupCommit::is_large(len as u64)) {
-            let blocks = tail.write(at, pieces).map_err(|e| self.failure("write", file, e))?;
-            blocks.read == 0 && blocks.dirtied <= (len + METADATA_BYTES) / ThreadBlocks::BYTES
+            let before = checked.map(|_| thread_blocks());
+            tail.write(at, pieces).map_err(|e| self.failure("write", file, e))?;
+            let blocks = before.map(|before| thread_blocks().since(before));
+            blocks.is_none_or(|it| {
+                it.read == 0 && it.dirtied <= (len + METADATA_BYTES) / ThreadBlocks::BYTES
+            })
         } else {
             self.write(file, at, pieces)?;
             is_fit
