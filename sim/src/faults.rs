@@ -171,6 +171,10 @@ impl Faults {
 
     /// Records an action. Returns false if this record cannot describe its effect.
     pub(crate) fn apply(&mut self, now: Instant, resolved: &ResolvedAction) -> bool {
+        // Nothing proves which of two clusters of one voter is wanted, so both wait for the operator.
+        if resolved.action == Action::MoveToNeighbour && self.members.len() == 1 {
+            return false;
+        }
         let mut members = |change: &dyn Fn(&mut MemberFaults)| {
             resolved.these.iter().for_each(|at| change(&mut self.members[*at]));
         };
