@@ -1,13 +1,13 @@
-//! The clock and the timers. No other file of this crate reads the time.
+//! The clock and the timers, as the server uses them.
 
-use glommio::timer::Timer;
+use crate::reactor::TimerEntry;
 use keel_core::Instant;
 use keel_host::Time;
 use keel_server::DeadlineTimer;
 use send_wrapper::SendWrapper;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The machine's clock: time since the server's start, and the date.
@@ -41,22 +41,12 @@ impl Time for Clock {
 
 /// A timer of the executor that created it. It is `Send` because hyper and tonic require that; it
 /// panics if it is polled or dropped on another thread, and nothing here moves between threads.
-///
-/// A task may poll it in each of its turns, as a connection does with its keepalive. glommio would
-/// register its own timer again on every poll, so that one is polled only if the waker changed or
-/// the time has come.
 #[derive(Debug)]
-pub(crate) struct ClockWait {
-    timer: SendWrapper<Timer>,
-    due: std::time::Instant,
-    /// The waker that the executor has.
-    waker: Option<Waker>,
-}
+pub(crate) struct ClockWait(SendWrapper<TimerEntry>);
 
 impl ClockWait {
     fn for_duration(span: Duration) -> ClockWait {
-        let due = std::time::Instant::now() + span;
-        ClockWait { timer: SendWrapper::new(Timer::new(span)), due, waker: None }
+        ClockWait(SendWrapper::new(TimerEntry::new(std::time::Instant::now() + span)))
     }
 }
 
@@ -64,12 +54,7 @@ impl Future for ClockWait {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let known = self.waker.as_ref().is_some_and(|waits| waits.will_wake(cx.waker()));
-        if known && std::time::Instant::now() < self.due {
-            return Poll::Pending;
-        }
-        self.waker = Some(cx.waker().clone());
-        Pin::new(&mut *self.timer).poll(cx).map(drop)
+        TimerEntry::poll(&mut self.0, cx)
     }
 }
 
@@ -127,6 +112,7 @@ impl DeadlineTimer for MovableTimer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::task::Waker;
 
     #[test]
     #[ignore = "needs io_uring"]

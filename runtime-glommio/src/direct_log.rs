@@ -8,7 +8,8 @@
 //!
 //! Direct I/O works in whole pages, and so does the log.
 
-use crate::executor::{spawn, to_io_error};
+use crate::executor::{spawn_blocking, to_io_error};
+use crate::reactor::on_ring;
 use bytes::Bytes;
 use glommio::io::{DmaFile, OpenOptions};
 use keel_core::limits::PAGE;
@@ -56,12 +57,12 @@ impl DirectSegment {
         // Only for writing: with read access glommio would try to poll the device, which keeps the
         // core busy.
         let mut options = OpenOptions::new();
-        let ring = options.write(true).custom_flags(libc::O_DSYNC).dma_open(place).await;
+        let ring = on_ring(options.write(true).custom_flags(libc::O_DSYNC).dma_open(place)).await;
         let ring = ring.map_err(|_| none)?;
         // Otherwise each write would first have to drop its pages from the page cache.
         let cached = Arc::clone(&file);
         let forget = move || fadvise(&*cached, 0, None, Advice::DontNeed);
-        spawn(glommio::executor().spawn_blocking(forget)).detach();
+        drop(spawn_blocking(forget));
         Ok(DirectSegment { file, direct_file: ring })
     }
 
@@ -87,7 +88,7 @@ impl DirectSegment {
             rest[..piece.len()].copy_from_slice(piece);
             rest = &mut rest[piece.len()..];
         }
-        let wrote = self.direct_file.write_at(buffer, at).await.map_err(to_io_error)?;
+        let wrote = on_ring(self.direct_file.write_at(buffer, at)).await.map_err(to_io_error)?;
         // The cause of a short write shows when the batch is written again.
         if wrote == len { Ok(()) } else { Err(io::ErrorKind::Unsupported.into()) }
     }

@@ -17,7 +17,8 @@
 //! If direct I/O is not possible, that thread copies batches into the page cache, and the ring syncs them.
 
 use crate::direct_log::{DirectSegment, is_direct_io_unavailable};
-use crate::executor::{spawn, to_io_error};
+use crate::executor::{spawn, spawn_blocking, to_io_error};
+use crate::reactor::on_ring;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
@@ -261,7 +262,7 @@ impl CommitTask {
         };
         // Some file systems, such as NFS and FUSE, interrupt the call at a signal, which is no
         // failure.
-        while let Err(error) = ring.fdatasync().await.map_err(to_io_error) {
+        while let Err(error) = on_ring(ring.fdatasync()).await.map_err(to_io_error) {
             if error.kind() != io::ErrorKind::Interrupted {
                 return Err(fail(error));
             }
@@ -278,7 +279,7 @@ async fn run_blocking(files: &Arc<dyn LogFiles>, ops: Vec<DiskOp>) -> Result<(),
     }
     let files = Arc::clone(files);
     let work = move || ops.iter().try_for_each(|op| files.carry_out(Lane::Log, op));
-    glommio::executor().spawn_blocking(work).await
+    spawn_blocking(work).await.expect("the thread lives as long as the executor")
 }
 
 /// Duplicates an open file for the ring.

@@ -1,19 +1,21 @@
-//! A thread's executor, and its tasks. All are spawned here, so that the watchdog knows them.
+//! A thread's executor, and its tasks. All are spawned here, so that the reactor knows them.
 
-use crate::readiness::SocketSet;
-use crate::workarounds::watchdog::{supervise, watched};
+use crate::reactor::{Reactor, tracked};
 use glommio::{
     GlommioError, LocalExecutor, LocalExecutorBuilder, Placement, Task, TaskQueueHandle,
 };
-use keel_host::Failure;
+use keel_host::{Failure, yield_now};
 use keel_process::usage::count_descriptors;
 use std::io;
+use std::rc::Rc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
-/// How long tasks that are always ready may keep the executor from its ring: a completed sync is
-/// noticed after twice this time at the latest. glommio's default of 100 ms would delay every
-/// commit by as much; 1 ms would cost a twentieth of a put's CPU time.
-const PREEMPT_INTERVAL: Duration = Duration::from_millis(3);
+/// A delay for timers of glommio that are not meant to fire.
+pub(crate) const NEVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// The rounds in which tasks can follow the main one, and close what they hold.
+const FINAL_ROUNDS: usize = 16;
 
 /// Memory that is registered with each ring for direct I/O. glommio allocates more if needed.
 const IO_MEMORY: usize = 64 * 1024;
@@ -21,14 +23,18 @@ const IO_MEMORY: usize = 64 * 1024;
 /// Runs `main` to its end on a new executor.
 pub(crate) fn block_on<F: Future>(main: F) -> Result<F::Output, Failure> {
     let executor = executor()?;
-    let sockets = SocketSet::install()
+    let reactor = Reactor::install()
         .map_err(|error| Failure::new(format!("cannot create an epoll set: {error}")))?;
     // Each wrapper would double the size of a future that is not boxed.
     let main = Box::pin(main);
-    Ok(executor.run(supervise(async {
-        let _dispatcher = spawn(sockets.dispatch());
-        main.await
-    })?))
+    Ok(executor.run(tracked(async {
+        let _reactor = glommio::spawn_local(Rc::clone(&reactor).run());
+        let result = main.await;
+        for _ in 0..FINAL_ROUNDS {
+            yield_now().await;
+        }
+        result
+    })))
 }
 
 /// Measures how many file descriptors an executor holds.
@@ -42,20 +48,32 @@ pub fn executor_descriptors() -> Option<usize> {
     trial.ok()?.join().ok()??.checked_sub(before)
 }
 
-/// Spawns a task in the queue of the one that runs, and polls it at once. Dropping the result cancels it.
+/// Spawns a task, and polls it at once. Dropping the result cancels it.
 pub(crate) fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> Task<T> {
-    glommio::spawn_local(watched(task))
+    glommio::spawn_local(tracked(task))
 }
 
-/// Spawns a detached task in any queue.
-pub(crate) fn spawn_into(queue: TaskQueueHandle, task: impl Future<Output = ()> + 'static) {
-    glommio::spawn_local_into(watched(task), queue).expect("this executor has the queue").detach();
+/// Spawns a detached task behind those that are ready.
+pub(crate) fn spawn_later(task: impl Future<Output = ()> + 'static) {
+    glommio::spawn_local_into(tracked(task), TaskQueueHandle::default())
+        .expect("each executor has that queue")
+        .detach();
+}
+
+/// Begins blocking work on the executor's thread for that. glommio's own report of the end would not wake the reactor.
+pub(crate) fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> oneshot::Receiver<T> {
+    let (done, result) = oneshot::channel();
+    spawn(glommio::executor().spawn_blocking(|| drop(done.send(work())))).detach();
+    result
 }
 
 /// Creates a thread's executor with its rings.
 fn executor() -> Result<LocalExecutor, Failure> {
     let executor = LocalExecutorBuilder::new(Placement::Unbound)
-        .preempt_timer(PREEMPT_INTERVAL)
+        // The reactor ends each round of tasks, so no timer has to.
+        .preempt_timer(NEVER)
         .io_memory(IO_MEMORY)
         .make();
     executor.map_err(|error| {
@@ -76,7 +94,7 @@ pub(crate) fn to_io_error<T: std::fmt::Debug>(error: GlommioError<T>) -> io::Err
     }
 }
 
-/// Runs a test on an executor like a shard's. A bare one may sleep for ever on a busy machine.
+/// Runs a test on an executor like a shard's.
 #[cfg(test)]
 pub(crate) fn run_test<T>(test: impl Future<Output = T>) -> T {
     block_on(test).expect("there are rings")
@@ -86,26 +104,23 @@ pub(crate) fn run_test<T>(test: impl Future<Output = T>) -> T {
 mod tests {
     use super::*;
     use crate::net::{Ring, RingListener};
-    use keel_host::{Host, Time, yield_now};
+    use keel_host::{Host, Time};
     use keel_server::Listener;
     use std::cell::Cell;
-    use std::rc::Rc;
 
-    /// Turns of a task that never waits, after which the ring must have been checked: a hundred
+    /// Turns of a task that never waits, after which a timer must have fired: a hundred
     /// times as many as are usually needed.
     const TURNS_MAX: u32 = 2_000_000;
 
     #[test]
     #[ignore = "needs io_uring"]
-    fn the_ring_is_polled_beside_a_task_that_never_waits() {
+    fn timers_fire_beside_a_task_that_never_waits() {
         let ring = Ring::machine();
         run_test(async {
             let any = ([127, 0, 0, 1], 0).into();
             let mut listener = RingListener::bind(any).expect("the loopback has ports");
             let addr = listener.addr().expect("it is bound").to_string();
             for _ in 0..20 {
-                // These tasks end their turns long before the preemption timer fires, which is then
-                // moved.
                 for _ in 0..20 {
                     ring.connect(&addr).await.expect("it listens");
                     listener.accept().await.expect("it is there");
@@ -119,7 +134,7 @@ mod tests {
                 let mut turns = 0;
                 while !fired.get() {
                     turns += 1;
-                    assert!(turns < TURNS_MAX, "nobody looked at the ring");
+                    assert!(turns < TURNS_MAX, "nobody looked at the timers");
                     yield_now().await;
                 }
             }

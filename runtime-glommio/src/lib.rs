@@ -13,9 +13,8 @@
 //! The disk is that of `keel-storage`, with [`ring_lane`] for
 //! its log.
 //!
-//! Two things differ from tokio. A task that is always ready keeps the executor from its ring until
-//! a timer fires, so every loop that could do that yields by itself, and the timer is short. And a
-//! machine may forbid io_uring, which [`probe`] checks before an executor is created.
+//! Two things differ from tokio. Nothing interrupts a loop that always finds work, so each yields by itself.
+//! And a machine may forbid io_uring, which [`probe`] checks before an executor is created.
 //!
 //! The ring can do one thing that a thread cannot (`direct_log.rs`): write a batch of the log and
 //! make it durable in one operation that no thread waits for, so that commits can overlap. Its other
@@ -37,11 +36,10 @@ mod disk;
 mod executor;
 mod net;
 mod probe;
-mod readiness;
+mod reactor;
 mod run;
 #[cfg(test)]
 mod tests;
-mod workarounds;
 
 pub use disk::ring_lane;
 #[doc(hidden)]

@@ -1,9 +1,8 @@
 //! The glommio runtime as the server uses it, and its sockets.
 
 use crate::clock::{Clock, MovableTimer, Timers};
-use crate::executor::{spawn, spawn_into};
-use crate::readiness::{Direction, PolledSocket};
-use glommio::{Latency, Shares, TaskQueueHandle};
+use crate::executor::{spawn, spawn_later};
+use crate::reactor::{Direction, PolledSocket};
 use hyper_util::rt::TokioIo;
 use keel_host::net::{dial, resolve_first, tune};
 use keel_host::tls::Connector;
@@ -48,14 +47,12 @@ pub(crate) struct Ring {
     pub(crate) tls: Option<Connector>,
     /// The address from which this side connects; `None` if the system chooses.
     pub(crate) local: Option<IpAddr>,
-    /// Where connections are accepted; `None` for the queue of all tasks.
-    pub(crate) accept_queue: Option<TaskQueueHandle>,
 }
 
 impl Ring {
     /// The machine's network and clock, without TLS.
     pub(crate) fn machine() -> Ring {
-        Ring { clock: Clock::machine(), tls: None, local: None, accept_queue: None }
+        Ring { clock: Clock::machine(), tls: None, local: None }
     }
 }
 
@@ -123,24 +120,12 @@ impl ServerRuntime for Ring {
         Timers
     }
 
-    /// Creates a task queue for accepting connections. In the queue of the connections' tasks a new
-    /// client would have to wait for a turn of all of them, which takes 10 ms if a thousand requests
-    /// are pending.
-    fn on_shard(&self) -> Ring {
-        let executor = glommio::executor();
-        let queue = executor.create_task_queue(Shares::default(), Latency::NotImportant, "accept");
-        Ring { accept_queue: Some(queue), ..self.clone() }
-    }
-
     fn spawn_acceptor(&self, task: BoxedTask) {
-        match self.accept_queue {
-            Some(queue) => spawn_into(queue, task),
-            None => self.spawn_boxed(task),
-        }
+        spawn_later(task);
     }
 
     fn spawn_connection(&self, task: BoxedTask) {
-        spawn_into(TaskQueueHandle::default(), task);
+        spawn_later(task);
     }
 }
 

@@ -10,6 +10,7 @@ mod disk;
 mod machine;
 mod refused;
 mod slow;
+mod system_calls;
 mod together;
 
 const FLAGS: &[&str] = &["--runtime=glommio"];

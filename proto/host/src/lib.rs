@@ -40,4 +40,4 @@ pub use peer_urls::check_same_urls;
 pub use stop::Stop;
 #[doc(hidden)]
 pub use yielding::LoopBudget;
-pub use yielding::{yield_now, yield_to_sockets};
+pub use yielding::{take_yield_to_sockets, yield_now, yield_to_sockets};

@@ -9,11 +9,23 @@ pub async fn yield_now() {
     futures_lite::future::yield_now().await;
 }
 
-/// Lets tokio also poll its sockets, which costs a system call: for work that is too short to be interrupted
-/// otherwise, but comes again and again, as the pages of a large read do. On another executor it is
-/// [`yield_now`].
+/// Lets the executor also poll its sockets, which costs a system call: for work that is too short to be interrupted
+/// otherwise, but comes again and again, as the pages of a large read do.
 pub async fn yield_to_sockets() {
+    IS_YIELDING_TO_SOCKETS.set(true);
+    // On another executor than tokio, this wakes the task at once.
     tokio::task::yield_now().await;
+}
+
+thread_local! {
+    static IS_YIELDING_TO_SOCKETS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+/// Tells the waker of such an executor whether its caller is [`yield_to_sockets`].
+#[doc(hidden)]
+#[must_use]
+pub fn take_yield_to_sockets() -> bool {
+    IS_YIELDING_TO_SOCKETS.take()
 }
 
 /// Counts the turns of a loop that may always find work, and yields to the thread's other tasks

@@ -52,7 +52,7 @@ fn a_client_that_is_gone_before_it_is_accepted_is_passed_over() {
 fn a_connection_that_arrives_as_the_listener_goes_is_closed() {
     run_test(async {
         let (mut listener, addr) = listen();
-        let pause = || glommio::timer::sleep(Duration::from_millis(10));
+        let pause = || Clock::machine().sleep(Duration::from_millis(10));
         let mut accept = Box::pin(listener.accept());
         assert!(
             std::future::poll_fn(|cx| Poll::Ready(accept.as_mut().poll(cx))).await.is_pending()

@@ -1,38 +1,20 @@
 //! Tells tasks when their sockets are ready.
 //!
 //! glommio submits a poll to the ring for each message, and with thousands of connections the completions
-//! overflow their queue. So a shard's sockets stay in one edge-triggered epoll set, and the ring polls only that.
+//! overflow their queue. So a shard's sockets stay in one edge-triggered epoll set.
 
-use crate::workarounds::readable::readable;
-use rustix::buffer::spare_capacity;
-use rustix::event::Timespec;
-use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
-use rustix::io::retry_on_intr;
+use super::Reactor;
+use rustix::event::epoll::{self, EventData, EventFlags};
 use slab::Slab;
 use socket2::Socket;
 use std::cell::{RefCell, RefMut};
 use std::io;
-use std::os::fd::OwnedFd;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
-use std::time::Duration;
-
-/// The most sockets that become ready in one turn.
-const EVENTS_MAX: usize = 1024;
-
-/// How often the set is checked while the process has no descriptor with which to wait for it.
-const FALLBACK_INTERVAL: Duration = Duration::from_millis(1);
-
-thread_local! {
-    static SOCKETS: RefCell<Weak<SocketSet>> = const { RefCell::new(Weak::new()) };
-}
 
 /// The sockets of a thread.
-#[derive(Debug)]
-pub(crate) struct SocketSet {
-    epoll: OwnedFd,
-    sockets: RefCell<Slab<[Readiness; 2]>>,
-}
+#[derive(Debug, Default)]
+pub(super) struct SocketSet(RefCell<Slab<[Readiness; 2]>>);
 
 #[derive(Clone, Copy)]
 pub(crate) enum Direction {
@@ -50,29 +32,7 @@ struct Readiness {
 }
 
 impl SocketSet {
-    /// Creates the set for the calling thread's next sockets.
-    pub(crate) fn install() -> io::Result<Rc<SocketSet>> {
-        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
-        let set = Rc::new(SocketSet { epoll, sockets: RefCell::default() });
-        SOCKETS.set(Rc::downgrade(&set));
-        Ok(set)
-    }
-
-    /// Wakes the tasks of ready sockets, for ever.
-    pub(crate) async fn dispatch(self: Rc<Self>) {
-        let (mut events, at_once) = (Vec::with_capacity(EVENTS_MAX), Timespec::default());
-        loop {
-            if readable(&self.epoll).await.is_err() {
-                glommio::timer::sleep(FALLBACK_INTERVAL).await;
-            }
-            retry_on_intr(|| epoll::wait(&self.epoll, spare_capacity(&mut events), Some(&at_once)))
-                .expect("the set is open, and the buffer has room");
-            events.drain(..).for_each(|event| self.announce(event));
-        }
-    }
-
-    fn announce(&self, Event { flags, data, .. }: Event) {
-        let key = usize::try_from(data.u64()).expect("it was a key");
+    pub(super) fn announce(&self, key: usize, flags: EventFlags) {
         let broken = EventFlags::HUP | EventFlags::ERR;
         for (direction, ready, closed) in [
             (Direction::Read, EventFlags::IN, broken | EventFlags::RDHUP),
@@ -87,7 +47,7 @@ impl SocketSet {
     }
 
     fn readiness(&self, key: usize, direction: Direction) -> RefMut<'_, Readiness> {
-        RefMut::map(self.sockets.borrow_mut(), |sockets| &mut sockets[key][direction as usize])
+        RefMut::map(self.0.borrow_mut(), |sockets| &mut sockets[key][direction as usize])
     }
 }
 
@@ -95,18 +55,18 @@ impl SocketSet {
 #[derive(Debug)]
 pub(crate) struct PolledSocket {
     socket: Socket,
-    set: Rc<SocketSet>,
+    reactor: Rc<Reactor>,
     key: usize,
 }
 
 impl PolledSocket {
     pub(crate) fn new(socket: Socket) -> io::Result<PolledSocket> {
         socket.set_nonblocking(true)?;
-        let set = SOCKETS.with_borrow(Weak::upgrade).expect("only a shard has sockets");
-        let key = set.sockets.borrow_mut().insert(Default::default());
-        let polled = PolledSocket { socket, set, key };
+        let reactor = Reactor::current().expect("only a shard has sockets");
+        let key = reactor.sockets.0.borrow_mut().insert(Default::default());
+        let polled = PolledSocket { socket, reactor, key };
         let events = EventFlags::IN | EventFlags::OUT | EventFlags::RDHUP | EventFlags::ET;
-        epoll::add(&polled.set.epoll, &polled.socket, EventData::new_u64(key as u64), events)?;
+        epoll::add(&polled.reactor.epoll, &polled.socket, EventData::new_u64(key as u64), events)?;
         Ok(polled)
     }
 
@@ -125,7 +85,7 @@ impl PolledSocket {
             ready!(self.poll_ready(cx, direction));
             match call(&self.socket) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.set.readiness(self.key, direction).would_block = true;
+                    self.reactor.sockets.readiness(self.key, direction).would_block = true;
                 }
                 result => return Poll::Ready(result),
             }
@@ -133,7 +93,7 @@ impl PolledSocket {
     }
 
     fn poll_ready(&self, cx: &Context<'_>, direction: Direction) -> Poll<()> {
-        let mut readiness = self.set.readiness(self.key, direction);
+        let mut readiness = self.reactor.sockets.readiness(self.key, direction);
         if !readiness.would_block {
             return Poll::Ready(());
         }
@@ -143,7 +103,7 @@ impl PolledSocket {
 
     /// Notes that only a new event makes the socket ready, which saves the call that would find that out.
     pub(crate) fn clear_ready(&self, direction: Direction) {
-        let mut readiness = self.set.readiness(self.key, direction);
+        let mut readiness = self.reactor.sockets.readiness(self.key, direction);
         readiness.would_block = !readiness.is_closed;
     }
 }
@@ -151,7 +111,7 @@ impl PolledSocket {
 impl Drop for PolledSocket {
     fn drop(&mut self) {
         // A duplicate would keep the socket in the set. This fails only if it was never added.
-        let _ = epoll::delete(&self.set.epoll, &self.socket);
-        self.set.sockets.borrow_mut().remove(self.key);
+        let _ = epoll::delete(&self.reactor.epoll, &self.socket);
+        self.reactor.sockets.0.borrow_mut().remove(self.key);
     }
 }
