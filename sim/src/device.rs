@@ -4,6 +4,7 @@
 //! The device knows nothing of logs and checkpoints: it carries out the operations of the core's
 //! planner, and fails as real devices do.
 
+mod mappings;
 mod quarantine;
 
 use crate::etcd_device::EtcdDevice;
@@ -12,6 +13,7 @@ use crate::random::Random;
 use bytes::Bytes;
 use keel_core::disk::{DiskOp, File, SEGMENT_ZEROS};
 use keel_core::planner::{FileOptions, Recovered, Recovery};
+use mappings::Mappings;
 use quarantine::DeviceQuarantine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -213,6 +215,7 @@ pub struct Device {
     pub(crate) start_times: String,
     pub(crate) deployment_stamp: Option<u64>,
     pub(crate) quarantine: DeviceQuarantine,
+    pub(crate) mappings: Mappings,
     /// Whether allocations fail.
     pub full: bool,
     /// The size of the disk, unless it is endless.
@@ -264,8 +267,8 @@ impl Device {
 
     fn used_bytes(&self) -> u64 {
         let images = self.files.values().chain(self.unpublished.values());
-        let quarantined = self.quarantine.used_bytes();
-        images.map(|image| image.len as u64).sum::<u64>() + self.etcds.used_bytes() + quarantined
+        let held = self.quarantine.used_bytes() + self.mappings.unlinked_bytes();
+        images.map(|image| image.len as u64).sum::<u64>() + self.etcds.used_bytes() + held
     }
 
     /// An empty disk that replaces this one. It stays full if this one is, so that a member may
@@ -363,6 +366,7 @@ impl Device {
             }
             DiskOp::Remove { file } => {
                 let removed = self.files.remove(file).expect("only what is there is removed");
+                self.mappings.unlink(*file, removed.len as u64);
                 if let File::Segment(_) = file {
                     self.recycled = Some(removed);
                 }

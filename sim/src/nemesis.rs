@@ -5,6 +5,7 @@
 pub(crate) mod autopilot;
 mod distant;
 mod gray;
+mod holders;
 mod servers;
 mod twins;
 
@@ -29,6 +30,7 @@ pub(crate) fn draw_scenario(level: Level, seed: u64) -> Scenario {
     knobs = match level {
         Level::Core => with_features(knobs),
         Level::World if seed % 8 == 7 => return twins::draw(seed),
+        Level::World if seed % 16 == 14 => return holders::draw(seed),
         Level::World => adapt_to_world(knobs),
         Level::Autopilot if seed % 2 == 1 => return crate::world::site::draw(seed),
         Level::Autopilot => return autopilot::draw(seed),

@@ -29,10 +29,11 @@ const SCENARIOS: [(&str, &str, u64, ScenarioCheck); 6] = [
 ];
 
 /// The name of a group, its number of seeds, how many of them are in the sample, and what each must pass.
-const SEEDS: [(&str, u64, u64, SeedCheck); 7] = [
+const SEEDS: [(&str, u64, u64, SeedCheck); 8] = [
     ("core", 100, 6, |seed| is_clean(Level::Core, seed)),
     ("world", 6, 1, |seed| is_clean(Level::World, seed)),
     ("twins", 24, 1, |nth| is_clean(Level::World, 8 * nth - 1)),
+    ("holders", 12, 1, |nth| is_clean(Level::World, 16 * nth - 2)),
     ("turmoil", 12, 1, |seed| passes_on_turmoil(&turmoil_net::random_scenario(seed))),
     ("autopilot", 40, 1, |seed| is_clean(Level::Autopilot, seed)),
     ("archive", 20, 2, archive_holds_what_the_cluster_had),

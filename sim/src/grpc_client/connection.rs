@@ -47,6 +47,16 @@ impl Connection {
         Connection::build(Builder::new(LocalExecutor), testbed, member).await
     }
 
+    /// One on which a response stalls after a few bytes unless it is read.
+    pub(crate) async fn with_small_window(
+        testbed: &impl Testbed,
+        member: usize,
+    ) -> io::Result<Connection> {
+        let mut builder = Builder::new(LocalExecutor);
+        builder.initial_stream_window_size(4096);
+        Connection::build(builder, testbed, member).await
+    }
+
     /// Go's client with its defaults: it sends no pings, and no request before it has the server's settings.
     pub(super) async fn of_go(testbed: &impl Testbed, member: usize) -> io::Result<Connection> {
         let mut builder = Builder::new(LocalExecutor);

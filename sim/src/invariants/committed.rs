@@ -122,7 +122,8 @@ impl CommittedHistory {
             let Revision { main, sub } = event.revision;
             match self.changes.get(&(main, sub)) {
                 None => {
-                    let record = event.record.clone();
+                    // A slice would keep its member's file.
+                    let record = Record::copy_from_slice(&event.record);
                     self.insert_change(
                         (main, sub),
                         AppliedChange { change: Change::of(event), record, at: now },

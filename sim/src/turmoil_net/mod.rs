@@ -48,6 +48,7 @@ fn supported_knobs(knobs: &Knobs) -> Knobs {
     Knobs {
         spare: 0,
         naive: 0,
+        holders: 0,
         redirect: 1,
         write_back: 0,
         skew: 0,

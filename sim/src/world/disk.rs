@@ -235,7 +235,8 @@ impl Disk for WorldDisk {
     }
 
     fn free_space(&self) -> FreeSpace {
-        FreeSpace::shared(self.machine.device.borrow().free_bytes())
+        let device = self.machine.device.borrow();
+        FreeSpace::shared(device.free_bytes()).with_unlinked(device.mappings.unlinked_bytes())
     }
 
     fn reclaim(&self) {}
@@ -248,10 +249,17 @@ impl Disk for WorldDisk {
         {
             self.machine.corrupt_chunk(self.context.now.get(), file, &part);
         }
-        self.read_device(file, part).map_err(|source| DiskFailure {
+        let bytes = self.read_device(file, part).map_err(|source| DiskFailure {
             action: "read",
             path: file.name(),
             source,
+        })?;
+        // The checks of other runs keep old views, which would take the member's room.
+        let is_mapped = self.context.knobs.holders > 0 && matches!(file, File::State(_));
+        Ok(if is_mapped {
+            self.machine.device.borrow_mut().mappings.map(file, bytes)
+        } else {
+            bytes
         })
     }
 

@@ -19,6 +19,7 @@ use keel_host::{FailureKind, Logger, Stop};
 use keel_process::InitDaemon;
 use keel_runtime_tokio::clock::Clock;
 use keel_runtime_tokio::{World, start};
+use keel_server::archive::ArchiveWriter;
 use keel_server::config::AutopilotConfig;
 use keel_server::{Config, Handle};
 use std::cell::{Cell, RefCell};
@@ -73,6 +74,7 @@ pub(super) struct Machine {
     pub(super) should_run: Cell<bool>,
     /// The autopilot's settings for the last start, if it has them.
     pub(super) autopilot: RefCell<Option<AutopilotConfig>>,
+    pub(super) archive: RefCell<Option<Arc<dyn ArchiveWriter>>>,
     /// The number of starts.
     pub(super) boots: Cell<u64>,
     /// Access to the running server, once it is up.
@@ -132,6 +134,7 @@ impl Machine {
             known_voters: Cell::new(0),
             should_run: Cell::new(first && late.is_none()),
             autopilot: RefCell::default(),
+            archive: RefCell::default(),
             boots: Cell::new(0),
             handle: RefCell::default(),
             stop: RefCell::default(),
@@ -282,8 +285,9 @@ impl Machine {
         let disk = WorldDisk::new(Rc::clone(&context), Rc::clone(&self));
         let init = InitDaemon::none(&logger);
         let world = World { net, disk, clock, seed, journal: logger, init };
+        let archive = self.archive.borrow().clone();
         let life = async {
-            let running = start(config, world).await?;
+            let running = start(Config { archive, ..config }, world).await?;
             self.handle.replace(Some(running.handle().clone()));
             self.stop.replace(Some(running.stopper()));
             running.ended().await

@@ -24,6 +24,7 @@ mod corruption;
 mod disk;
 mod faults;
 mod flags;
+mod holders;
 mod leaks;
 mod links;
 mod machine;
@@ -86,8 +87,9 @@ pub(crate) fn run_with_timeline(scenario: &Scenario) -> (Report, Timeline) {
 }
 
 fn run_filmed_if(scenario: &Scenario, filmed: bool) -> (Report, Timeline) {
-    match scenario.knobs.naive {
-        0 => on_a_thread(scenario, None, filmed, |_| {}),
+    match (scenario.knobs.naive, scenario.knobs.holders) {
+        (0, 0) => on_a_thread(scenario, None, filmed, |_| {}),
+        (0, _) => holders::run(scenario, filmed),
         _ => twins::run(scenario, filmed),
     }
 }
@@ -233,7 +235,9 @@ impl World {
     fn start_clients(&mut self) {
         let (context, knobs) = (&self.context, &self.scenario.knobs);
         let net = WorldNet::of_clients(context);
-        self.scheduler.spawn_client(backup::save_snapshots(net.clone()));
+        if knobs.holders == 0 {
+            self.scheduler.spawn_client(backup::save_snapshots(net.clone()));
+        }
         for number in 0..size(knobs.clients) {
             let client = LoadClient::new(net.clone(), number);
             self.successes.push(client.successes());

@@ -159,6 +159,9 @@ impl World {
                 self.context.count_reached(CoveragePoint::CameBack);
                 self.context.log_event(&format!("{} took the others' state", machine.name()));
             }
+            _ if message.contains("writes need") => {
+                self.context.log_event(&format!("{}: {message}", machine.name()))
+            }
             "resumed rollback" => {
                 self.context.log_event(&format!("{} resumes rollback", machine.name()));
             }

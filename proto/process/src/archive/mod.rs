@@ -12,4 +12,5 @@ mod segments;
 mod snapshot;
 mod thread;
 
+pub use snapshot::HeldSnapshot;
 pub use thread::ObjectArchive;

@@ -17,12 +17,13 @@ const GIVEN_UP: &str = "the archive gives up a checkpoint because writes need it
     later: check the archive's store, or enlarge the disk";
 
 /// A snapshot that may be gone after any wait. The default holds none.
+#[doc(hidden)]
 #[derive(Default)]
-pub(super) struct HeldSnapshot(Arc<Mutex<Option<Export>>>);
+pub struct HeldSnapshot(Arc<Mutex<Option<Export>>>);
 
 impl HeldSnapshot {
-    pub(super) fn new(file: Export, parts: &ArchiveParts, clock: SystemClock) -> HeldSnapshot {
-        let held = Arc::new(Mutex::new(Some(file)));
+    pub fn new(file: Export, parts: &ArchiveParts) -> HeldSnapshot {
+        let (held, clock) = (Arc::new(Mutex::new(Some(file))), SystemClock::new());
         let (watched, turn, logger) =
             (Arc::downgrade(&held), parts.turn.clone(), parts.logger.clone());
         tokio::spawn(async move {

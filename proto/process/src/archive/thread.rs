@@ -309,7 +309,7 @@ impl ArchiveThread {
             hash: hash.hash,
             bytes: file.total_len(),
         };
-        self.snapshot = HeldSnapshot::new(file, &self.parts, self.clock.clone());
+        self.snapshot = HeldSnapshot::new(file, &self.parts);
         // The checkpoint may make up for a loss, which has taken the labels, too.
         if let Some((_, due)) = &mut self.claimed {
             *due = self.clock.now();
