@@ -190,6 +190,18 @@ fn a_server_that_is_short_of_something_serves_less() {
     }
 }
 
+/// Otherwise the twin runs would pass on a disk that has room for everything.
+#[test]
+#[ignore = "slow"]
+fn holders_of_disk_space_have_to_give_way() {
+    let events: String = (1..=6)
+        .flat_map(|nth| Scenario::random(Level::World, 16 * nth - 2).run().event_log)
+        .collect();
+    for line in ["the archive gives up a checkpoint", "ended unfinished snapshots and lists"] {
+        assert!(events.contains(line), "{line}");
+    }
+}
+
 #[test]
 fn sessions_leave_a_dead_member_and_stay_at_a_paused_one() {
     for (fault, harmed) in [("kill follower", 0), ("pause follower 9s", 1)] {

@@ -137,17 +137,6 @@ impl CopyLabel {
         own.applied >= index && holders.count() >= majority(size.max(health.voters))
     }
 
-    /// Whether the copy is deleted when writes need its room, by a member that has applied all that `cluster` has
-    /// committed. Damage is no sign that the cluster has lost a write, so such files are only kept for a diagnosis.
-    #[must_use]
-    pub fn gives_way(&self, cluster: u64, applied: Index) -> bool {
-        let is_repaired = self.reason == QuarantineReason::Damaged && self.cluster == cluster;
-        is_repaired
-            .then_some(self.last.1)
-            .or(self.covered_at(cluster))
-            .is_some_and(|index| index <= applied)
-    }
-
     /// The index at which a cluster has every acknowledged write of the copy.
     fn covered_at(&self, cluster: u64) -> Option<Index> {
         match self.reason {
@@ -175,30 +164,4 @@ pub fn may_restore_copy(survey: &Survey) -> bool {
     let mut others = survey.clone();
     others.reports.entry(survey.me.clone()).and_modify(|it| it.stage = MemberStage::Damaged);
     !others.reports.values().any(Report::may_be_led) && wait_for_leader(&others) == Wait::Quorum
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_copy_that_may_have_unique_writes_gives_way() {
-        let giving_way = |cluster, applied| {
-            let label = |reason| CopyLabel {
-                reason,
-                cluster: 1,
-                last: (Term(1), Index(9)),
-                successor: 2,
-                ..CopyLabel::default()
-            };
-            let names = NAMES
-                .iter()
-                .filter(|(reason, _)| label(*reason).gives_way(cluster, Index(applied)));
-            names.map(|(_, name)| *name).collect::<Vec<_>>().join(" ")
-        };
-        assert_eq!(giving_way(1, 9), "removed outdated damaged");
-        assert_eq!(giving_way(1, 8), "");
-        assert_eq!(giving_way(2, 9), "recovered");
-        assert_eq!(giving_way(3, 9), "");
-    }
 }

@@ -1,22 +1,18 @@
 //! Twin runs: whatever holds disk space for something else costs no write.
 //!
 //! A writer overwrites and compacts a store on small disks. In one twin, downloads, lists and the archive hang at
-//! random points, and each member has a quarantined copy.
+//! random points.
 
 use super::net::WorldNet;
 use super::{World, on_a_thread, size};
-use crate::device::Device;
 use crate::grpc_client::{Connection, Testbed, origin};
 use crate::invariants::Violation;
-use crate::member::CLUSTER;
 use crate::random::Random;
 use crate::report::Report;
-use crate::scenario::{Knobs, Scenario};
+use crate::scenario::Scenario;
 use crate::walk::Timeline;
 use http::Request;
 use http_body_util::{BodyExt, Full};
-use keel_core::autopilot::{CopyLabel, QuarantineReason};
-use keel_core::disk::{DiskOp, File};
 use keel_core::{Instant, Order, Reply};
 use keel_host::Failure;
 use keel_process::HeldSnapshot;
@@ -81,12 +77,6 @@ impl World {
                 let archive = HangingArchive { seed: random.number(), period: knobs.run / 4 };
                 machine.archive.replace(Some(Arc::new(archive)));
             }
-            if random.happens(400) {
-                quarantine_damaged_files(
-                    &mut machine.device.borrow_mut(),
-                    store_bytes(knobs) * random.between(1, 6),
-                );
-            }
             for _ in 0..random.below(5) {
                 let (net, member, read) =
                     (WorldNet::of_clients(&self.context), machine.at, *random.pick(&READS));
@@ -98,10 +88,6 @@ impl World {
             }
         }
     }
-}
-
-fn store_bytes(knobs: &Knobs) -> u64 {
-    knobs.keys * knobs.value_size
 }
 
 /// Never retries.
@@ -143,16 +129,6 @@ async fn hang_in_read(
     }
     net.context.log_event(&format!("a client of {method} hangs"));
     std::future::pending().await
-}
-
-fn quarantine_damaged_files(device: &mut Device, len: u64) {
-    let label =
-        CopyLabel { reason: QuarantineReason::Damaged, cluster: CLUSTER, ..CopyLabel::default() };
-    device
-        .execute_op(&DiskOp::Allocate { file: File::State(1), len })
-        .expect("the disk is still endless");
-    device.quarantine.open().label(&label.encode()).expect("the device works");
-    device.set_aside();
 }
 
 /// Holds what an archive does whose store hangs from time to time: the log since then, and a checkpoint.

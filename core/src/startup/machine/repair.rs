@@ -2,7 +2,6 @@
 
 use super::{INSTALLATION, StartMachine};
 use crate::autopilot::{Survey, share_request_ids};
-use crate::startup::DirContents;
 use crate::startup::StartAction::{Ask, Fetch, Propose, Quarantine, Record};
 use crate::startup::StartPhase::Repairing;
 use crate::startup::rejoin::PeerList;
@@ -71,12 +70,7 @@ impl StartMachine {
             return self.propose(rejoin, &urls, lists);
         };
         let source = StateSource::Repair { id: rejoin.id, cluster: list.clone() };
-        let reason = self
-            .defect
-            .as_ref()
-            .map(|(reason, _)| *reason)
-            .filter(|_| self.contents == DirContents::Member);
-        self.plan.extend([Fetch(source), Quarantine(reason)].into_iter().chain(INSTALLATION));
+        self.plan.extend([Fetch(source), Quarantine(None)].into_iter().chain(INSTALLATION));
     }
 
     /// Takes a voter's place under a leader without the autopilot.

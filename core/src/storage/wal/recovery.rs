@@ -10,13 +10,6 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// The cluster that a segment's first page names, unless that is damaged.
-#[doc(hidden)]
-#[must_use]
-pub fn cluster_of_segment(page: &Bytes) -> Option<u64> {
-    SegmentHeader::decode(page).ok().map(|header| header.cluster)
-}
-
 /// The error for a log whose older segments are missing.
 pub(crate) const MISSING: &str = "a segment of the log is missing";
 

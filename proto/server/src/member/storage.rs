@@ -2,10 +2,8 @@
 
 use super::config::Config;
 use keel_core::disk::{Damage, File, Lane};
-use keel_core::limits::PAGE;
 use keel_core::planner::{FileOptions, Recovered, Recovery, salvage};
 use keel_core::startup::StartStage;
-use keel_core::wal::cluster_of_segment;
 use keel_core::{Index, NodeId, Planner};
 use keel_host::Failure;
 use keel_host::disk::{DiskFailure, damaged, damaged_at};
@@ -67,13 +65,6 @@ pub(super) fn read_files(
         recovery.finish().map_err(|damage| refusal(disk, dir, &damage))?;
     planner.set_free_space(disk.free_space().least());
     Ok((planner, recovered))
-}
-
-/// The cluster of files that cannot be recovered, if any segment still names it.
-pub(super) fn cluster_of_log(disk: &mut dyn Disk) -> Option<u64> {
-    let mut segments =
-        disk.list().ok()?.into_iter().filter(|(file, _)| matches!(file, File::Segment(_)));
-    segments.find_map(|(file, _)| cluster_of_segment(&disk.read(file, 0..PAGE as u64).ok()?))
 }
 
 /// Executes the plans of the log's lane, before the driver runs.

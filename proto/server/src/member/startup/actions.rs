@@ -12,7 +12,7 @@ use crate::member::config::{AutopilotConfig, Config, InitialMembership};
 use crate::member::links::member_list;
 use crate::member::listen::peers::EarlyPorts;
 use crate::member::rollback::{self, PendingImport, Reading, RollbackRunner, has_etcd_files};
-use crate::member::storage::{cluster_of_log, record};
+use crate::member::storage::record;
 use futures_util::future::LocalBoxFuture;
 use keel_core::autopilot::{
     CopyLabel, Descent, MemberStage, QuarantineReason, empty_state, first_state, revision_bump,
@@ -369,7 +369,7 @@ impl Starter<'_> {
         // The free space would mislead: it grows when the fetched copy is dropped.
         let missing = (shortfall.needed - shortfall.free).div_ceil(1 << 20);
         let why = format!(
-            "{at}: cannot write the member's new state: free another {missing} MiB of disk space"
+            "{at}: cannot write the member's new state: free another {missing} MiB of disk space, for example by moving any member.damaged-N to another disk"
         );
         match phase {
             // Only a process that runs can delete its copies for the operator.
@@ -402,11 +402,7 @@ impl Starter<'_> {
         let label = std::mem::take(&mut self.kept.label);
         if let Some(reason) = reason {
             let reached = self.reached_revision();
-            let cluster = Some(label.cluster)
-                .filter(|it| *it != 0)
-                .or_else(|| cluster_of_log(self.disk))
-                .unwrap_or(0);
-            label_files(self.disk, CopyLabel { reason, reached, cluster, ..label }, self.logger);
+            label_files(self.disk, CopyLabel { reason, reached, ..label }, self.logger);
         }
         self.kept.member = None;
         self.kept.quarantine = self.disk.set_aside()?;

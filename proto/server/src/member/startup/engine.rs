@@ -168,7 +168,7 @@ impl Engine {
         let scrubber = Scrubber::new(logger, &metrics);
         if let Some(quarantine) = disk.quarantine() {
             let time = host.runtime.time().clone();
-            host.runtime.spawn(holders::release_copies(
+            host.runtime.spawn(holders::name_copies(
                 quarantine,
                 handle.clone(),
                 time,
