@@ -62,8 +62,8 @@ const OVERLAP_INTERVAL_MIN: Duration = Duration::from_micros(500);
 /// A disk whose last commit took longer is sick or saturated, and gets one commit at a time.
 const OVERLAP_COMMIT_MAX: Duration = Duration::from_millis(100);
 
-/// The estimate of the disk's latency falls at once, and rises by at most this part of a commit's duration. So
-/// neither a stall nor a busy event loop makes a fast disk look slow.
+/// The estimate of the disk's latency falls at once, and rises by at most this part of a commit's duration, so a
+/// stall does not make a fast disk look slow. Nor do scarce cores, during which it does not rise at all.
 const LATENCY_RISE_PARTS: u32 = 32;
 
 /// Decides when the next commit starts, based on the previous ones.
@@ -73,7 +73,7 @@ pub struct GroupCommit {
     in_flight: VecDeque<(Instant, u64)>,
     is_overlap_allowed: bool,
     is_disk_sick: bool,
-    /// The duration of the fastest recent commits.
+    /// The duration of the fastest recent commits; zero before the first.
     latency: Duration,
     /// The number of entries expected for the next commit, if all answered clients write again.
     expected: u64,
@@ -127,7 +127,10 @@ impl GroupCommit {
         }
         // A commit without entries only advances the commit index, and no client waits for it.
         if entries > 0 {
-            self.latency = took.min(self.latency + took / LATENCY_RISE_PARTS);
+            let rise =
+                if self.cores.is_scarce() { Duration::ZERO } else { took / LATENCY_RISE_PARTS };
+            self.latency =
+                if self.latency.is_zero() { took } else { took.min(self.latency + rise) };
             self.is_disk_sick = took > OVERLAP_COMMIT_MAX;
             self.expected = entries + staged;
             self.until = begun.after((took * WAIT_FACTOR).min(WAIT_MAX));
@@ -394,6 +397,20 @@ mod tests {
             now = now.after(took);
             commits.end(now, 0, || Duration::ZERO);
             assert!(!commits.may_overlap());
+        }
+    }
+
+    #[test]
+    fn commits_that_are_slow_for_lack_of_cores_do_not_overlap() {
+        for (core_wait, overlaps) in [(Duration::ZERO, true), (SYNC / 2, false)] {
+            let (mut commits, mut now) = (GroupCommit::default(), Instant(0));
+            commits.allow_overlap(true);
+            for nth in 0..200 {
+                commits.begin(now, 1);
+                now = now.after(if nth == 0 { STEP } else { SYNC });
+                commits.end(now, 0, || core_wait * nth);
+            }
+            assert_eq!(commits.may_overlap(), overlaps);
         }
     }
 
