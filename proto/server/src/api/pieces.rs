@@ -5,7 +5,7 @@ use super::ENCODING;
 use super::event_source::EventFields;
 use super::splice::Splice;
 use super::version_source::VersionSource;
-use crate::admission::{Account, Charge, Grant, KeptView};
+use crate::admission::{Account, Charge, Grant, KeptView, OutputKind};
 use crate::node::handle::Handle;
 use bytes::Bytes;
 use flate2::Compression;
@@ -90,6 +90,7 @@ enum Part {
 pub(super) struct Pieces {
     encoding: Encoding,
     account: Account,
+    kind: OutputKind,
     compression: WhenCompressed,
     memory: Option<Charge>,
     /// What its lists take.
@@ -271,7 +272,14 @@ impl Pieces {
         let prefix = [&[u8::from(is_compressed)], &(len as u32).to_be_bytes()[..]].concat();
         encoding.parts.push_front(Part::Fields(prefix));
         let (account, compression) = (account.clone(), WhenCompressed::Charge);
-        Ok(Pieces { encoding, account, compression, memory, _grant: None })
+        Ok(Pieces {
+            encoding,
+            account,
+            kind: OutputKind::Stored,
+            compression,
+            memory,
+            _grant: None,
+        })
     }
 
     /// A watch response, of which `fields` has all but the events. `memory` is what they take, if they
@@ -285,12 +293,12 @@ impl Pieces {
         let mut encoding = Encoding::of(fields);
         encoding.len += events.left() as u64;
         encoding.parts.push_back(Part::Events(Box::new(events)));
-        let compression = match memory {
-            Some(_) => WhenCompressed::Replace,
-            None => WhenCompressed::Skip,
+        let (compression, kind) = match memory {
+            Some(_) => (WhenCompressed::Replace, OutputKind::Live),
+            None => (WhenCompressed::Skip, OutputKind::Stored),
         };
         let pieces = Pieces::new(encoding, false, account, memory)?;
-        Ok(Pieces { compression, ..pieces })
+        Ok(Pieces { compression, kind, ..pieces })
     }
 
     /// A message whose last field is a version.
@@ -313,12 +321,12 @@ impl Pieces {
     /// The next piece, which is not empty; `None` after the last one.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         while !self.encoding.parts.is_empty() {
-            self.account.await_output_room().await;
+            self.account.await_output_room(self.kind).await;
             let has_room = self.account.has_room_to_keep(PIECE_BYTES);
             let piece =
                 self.encoding.next_piece(if has_room { PIECE_BYTES } else { SMALL_PIECE_BYTES })?;
             // A short one may have passed over many keys.
-            self.account.count_output(piece.len().max(PIECE_BYTES));
+            self.account.count_output(self.kind, piece.len().max(PIECE_BYTES));
             if !piece.is_empty() {
                 return Ok(Some(piece));
             }

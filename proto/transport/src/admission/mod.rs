@@ -48,6 +48,7 @@ use prometheus::IntCounterVec;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use supervisor::Shortage;
+pub use turns::OutputKind;
 use turns::Turns;
 use views::KeptViews;
 

@@ -2,7 +2,7 @@
 //! other tasks. So a small request or a heartbeat waits for one turn, however many large reads there are.
 //!
 //! A turn is not held and not returned: a call that is not polled, because its client does not read, delays
-//! nobody. For the same reason large responses share one budget of bytes, which each look refills. With one each, all
+//! nobody. For the same reason large responses share a budget of bytes, which each turn refills. With one each, all
 //! that had waited for their clients could send at once.
 
 use super::waiters::Waiters;
@@ -18,9 +18,25 @@ use tonic::Status;
 /// The steps of the core in one turn: about a millisecond.
 const STEPS_PER_TURN: usize = 4;
 
-/// The bytes of large responses between two looks, which take about a millisecond with TLS. With fewer, a list crawls
-/// beside many writers.
-const OUTPUT_PER_TURN: usize = 512 * 1024;
+/// What a large response is made of. Each kind has a budget, so that watches keep pace beside any number of lists.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub enum OutputKind {
+    Stored,
+    /// Events that are still in memory.
+    Live,
+}
+
+impl OutputKind {
+    /// The bytes between two looks, which take about a millisecond with TLS. With fewer, a list crawls beside many
+    /// writers. Live events are only copied, and a stream needs its whole window between two batches of writes.
+    fn budget(self) -> usize {
+        match self {
+            OutputKind::Stored => 512 * 1024,
+            OutputKind::Live => 1024 * 1024,
+        }
+    }
+}
 
 /// The turns of one shard; clones share them.
 #[derive(Clone, Debug)]
@@ -28,8 +44,8 @@ pub(super) struct Turns {
     waiters: Arc<Waiters<(), ()>>,
     /// Tells the shard's task that somebody waits.
     bell: mpsc::Sender<()>,
-    /// The bytes since the last look that this task knows of.
-    output: Arc<AtomicUsize>,
+    /// The bytes of each kind since the look after the last turn.
+    output: Arc<[AtomicUsize; 2]>,
 }
 
 impl Turns {
@@ -48,7 +64,7 @@ impl Turns {
             while rung.recv().await.is_some() {
                 while waiters.grant_first(|()| Some(())) {
                     yield_to_sockets().await;
-                    output.store(0, Relaxed);
+                    output.iter().for_each(|bytes| bytes.store(0, Relaxed));
                 }
             }
         };
@@ -74,18 +90,21 @@ impl Account {
 
     /// Waits until the shard may encode another piece of a large response.
     #[doc(hidden)]
-    pub async fn await_output_room(&self) {
+    pub async fn await_output_room(&self, kind: OutputKind) {
         // A turn is always worth one piece, or others could take the whole budget each time.
-        if self.turns().is_some_and(|turns| turns.output.load(Relaxed) >= OUTPUT_PER_TURN) {
+        if self
+            .turns()
+            .is_some_and(|turns| turns.output[kind as usize].load(Relaxed) >= kind.budget())
+        {
             self.turn().await;
         }
     }
 
     /// Counts such a piece.
     #[doc(hidden)]
-    pub fn count_output(&self, bytes: usize) {
+    pub fn count_output(&self, kind: OutputKind, bytes: usize) {
         if let Some(turns) = self.turns() {
-            turns.output.fetch_add(bytes, Relaxed);
+            turns.output[kind as usize].fetch_add(bytes, Relaxed);
         }
     }
 
@@ -156,8 +175,8 @@ mod tests {
             let respond = async |sent: &Cell<usize>| {
                 let account = admission.open("client:1");
                 loop {
-                    account.await_output_room().await;
-                    account.count_output(PIECE);
+                    account.await_output_room(OutputKind::Stored).await;
+                    account.count_output(OutputKind::Stored, PIECE);
                     sent.update(|bytes| bytes + PIECE);
                     yield_now().await;
                 }
@@ -172,9 +191,12 @@ mod tests {
                     (0..rng.below(20)).for_each(|_| assert!(now(&mut *response).is_none()));
                 }
                 assert!(
-                    total() - before <= OUTPUT_PER_TURN + 4 * PIECE,
+                    total() - before <= OutputKind::Stored.budget() + 4 * PIECE,
                     "{count} responses send {}",
                     total() - before
+                );
+                assert!(
+                    now(admission.open("watcher:1").await_output_room(OutputKind::Live)).is_some()
                 );
                 assert!(now(&mut task).is_none());
             }
