@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 
 /// How much of a segment one check of its pages stands for. They are evicted and read ahead in larger runs.
 const CHECKED_BYTES: usize = 64 * 1024;
+const CHECK_LIFETIME: Duration = Duration::from_millis(100);
 
 /// A mapping that is registered, so that a read error names its file.
 #[derive(Debug)]
@@ -42,8 +43,8 @@ pub(super) struct MappedTail {
     file: File,
     handle: Arc<fs::File>,
     mapping: NamedMap,
-    /// The part whose pages were last checked.
-    checked: Range<u64>,
+    /// The part whose pages were last checked, and when.
+    checked: (Range<u64>, Instant),
 }
 
 impl MappedTail {
@@ -53,7 +54,12 @@ impl MappedTail {
         // Read-ahead at a fault would create large folios.
         let _ = map.advise(Advice::Random);
         let named = NamedMapping::for_writing(&handle, map.as_ptr(), map.len());
-        Ok(MappedTail { file, handle, mapping: NamedMap { _named: named, map }, checked: 0..0 })
+        Ok(MappedTail {
+            file,
+            handle,
+            mapping: NamedMap { _named: named, map },
+            checked: (0..0, Instant::now()),
+        })
     }
 
     /// Whether file and mapping reach as far as a batch. If somebody has truncated the file, a copy into its
@@ -64,13 +70,14 @@ impl MappedTail {
         at + len as u64 <= file_len.min(self.mapping.map.len() as u64)
     }
 
-    /// If a batch leaves the checked part, begins the next one with it and returns the length of that.
+    /// Unless a recent check covers a batch, begins one there and returns the length of its part.
     pub(super) fn begin_check(&mut self, at: u64, len: usize) -> Option<usize> {
-        if self.checked.contains(&at) && at + len as u64 <= self.checked.end {
+        let (part, time) = &self.checked;
+        if part.contains(&at) && at + len as u64 <= part.end && time.elapsed() < CHECK_LIFETIME {
             return None;
         }
         let len = len.max(CHECKED_BYTES).min(self.mapping.map.len().saturating_sub(at as usize));
-        self.checked = at..at + len as u64;
+        self.checked = (at..at + len as u64, Instant::now());
         Some(len)
     }
 
