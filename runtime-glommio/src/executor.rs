@@ -1,6 +1,6 @@
 //! A thread's executor, and its tasks. All are spawned here, so that the reactor knows them.
 
-use crate::reactor::{Reactor, tracked};
+use crate::reactor::{Reactor, finish_pool, on_pool, tracked};
 use glommio::{
     GlommioError, LocalExecutor, LocalExecutorBuilder, Placement, Task, TaskQueueHandle,
 };
@@ -33,6 +33,7 @@ pub(crate) fn block_on<F: Future>(main: F) -> Result<F::Output, Failure> {
         for _ in 0..FINAL_ROUNDS {
             yield_now().await;
         }
+        finish_pool(&reactor).await;
         result
     })))
 }
@@ -65,7 +66,7 @@ pub(crate) fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> oneshot::Receiver<T> {
     let (done, result) = oneshot::channel();
-    spawn(glommio::executor().spawn_blocking(|| drop(done.send(work())))).detach();
+    spawn(on_pool(glommio::executor().spawn_blocking(|| drop(done.send(work()))))).detach();
     result
 }
 

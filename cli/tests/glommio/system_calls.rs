@@ -12,10 +12,12 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 const REQUESTS: usize = 200;
+/// Their number depends on the time between two requests: they sample the thread's reads and waits, or spin.
+const TIMED: [&str; 3] = ["getrusage", "pread64", "sched_yield"];
 
 #[test]
 fn a_lone_request_takes_few_system_calls() {
-    for (runtime, get_max, put_max) in [("--runtime=tokio", 4, 13), ("--runtime=glommio", 4, 13)] {
+    for runtime in ["--runtime=tokio", "--runtime=glommio"] {
         block_on(async {
             let dir = temp_dir();
             let launch =
@@ -24,13 +26,12 @@ fn a_lone_request_takes_few_system_calls() {
             let put = usual_system_calls(&server, &put_request("key", "value")).await;
             let get = usual_system_calls(&server, &get_request("key")).await;
             println!("{runtime}: a get takes {get:?}, and a put {put:?}");
-            assert!(get.len() <= get_max && put.len() <= put_max);
+            assert!(get.len() <= 3 && put.len() <= 12);
         });
     }
 }
 
-/// Those of all threads from one response to the next. Timers and background work add some to many requests, so it is
-/// the lower quartile.
+/// The median from one response to the next. It counts all threads but the one that prepares files in the background.
 async fn usual_system_calls(server: &Server, request: &impl Rpc) -> Vec<String> {
     let (dir, mut strace) = (temp_dir(), Command::new("strace"));
     let trace = dir.path().join("trace");
@@ -52,8 +53,14 @@ async fn usual_system_calls(server: &Server, request: &impl Rpc) -> Vec<String> 
     strace.wait().await.expect("it detaches");
 
     let trace = read_to_string(trace);
-    let calls: Vec<_> =
-        trace.lines().filter_map(|line| line.split_whitespace().nth(1)?.split_once('(')).collect();
+    let is_bulk =
+        |thread| std::fs::read(format!("/proc/{thread}/comm")).is_ok_and(|it| it == b"keel-bulk\n");
+    let calls: Vec<_> = trace
+        .lines()
+        .filter(|line| !line.split(' ').next().is_some_and(is_bulk))
+        .filter_map(|line| line.split_whitespace().nth(1)?.split_once('('))
+        .filter(|(name, _)| !TIMED.contains(name))
+        .collect();
     let is_response = |(name, first): &(&str, &str)| {
         first.contains("TCP") && (name.contains("send") || name.contains("write"))
     };
@@ -64,5 +71,5 @@ async fn usual_system_calls(server: &Server, request: &impl Rpc) -> Vec<String> 
         requests.len()
     );
     requests.sort_by_key(|calls| calls.len());
-    requests[REQUESTS / 4].iter().map(|(name, _)| String::from(*name)).collect()
+    requests[REQUESTS / 2].iter().map(|(name, _)| String::from(*name)).collect()
 }

@@ -16,7 +16,7 @@ mod sockets;
 mod tasks;
 mod timers;
 
-pub(crate) use rings::on_ring;
+pub(crate) use rings::{finish_pool, on_pool, on_ring};
 pub(crate) use sockets::{Direction, PolledSocket};
 pub(crate) use tasks::tracked;
 pub(crate) use timers::TimerEntry;

@@ -2,13 +2,14 @@
 
 use super::{RING_KEY, Reactor, TimerEntry};
 use glommio::timer::Timer;
-use std::cell::{Cell, OnceCell};
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::pin::{Pin, pin};
+use std::rc::Rc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
-use std::{fs, mem};
+use std::{fs, io, mem};
 
 /// How often the rings are polled for what nobody awaits, such as the closing of a file.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,15 +23,33 @@ pub(super) struct RingSet {
     have_work: Cell<bool>,
     idle_poll_due: Cell<Option<Instant>>,
     /// Whether they are in the epoll set. Only a shard that uses them adds them.
-    are_watched: OnceCell<bool>,
+    are_watched: Cell<bool>,
+    /// Each job on glommio's thread for blocking work has a clone, until a poll finds its end.
+    jobs: Rc<()>,
 }
 
 /// Awaits I/O of glommio.
 pub(crate) async fn on_ring<F: Future>(operation: F) -> F::Output {
-    let mut operation = pin!(operation);
     let Some(reactor) = Reactor::current() else { return operation.await };
-    let is_watched = *reactor.rings.are_watched.get_or_init(|| watch_rings(&reactor.epoll));
-    let mut fallback = None;
+    reactor.rings.are_watched.update(|are_watched| are_watched || watch_rings(&reactor.epoll));
+    drive(&reactor, reactor.rings.are_watched.get(), operation).await
+}
+
+/// Awaits a job of glommio's `spawn_blocking`, whose end is found only some time later.
+pub(crate) async fn on_pool(job: impl Future<Output = ()>) {
+    let _unfinished = Reactor::current().map(|reactor| Rc::clone(&reactor.rings.jobs));
+    job.await;
+}
+
+/// Waits for all such jobs, since their thread panics if it outlives the executor.
+pub(crate) async fn finish_pool(reactor: &Reactor) {
+    let has_jobs = || Rc::strong_count(&reactor.rings.jobs) > 1;
+    drive(reactor, false, poll_fn(|_| if has_jobs() { Poll::Pending } else { Poll::Ready(()) }))
+        .await;
+}
+
+async fn drive<F: Future>(reactor: &Reactor, is_watched: bool, operation: F) -> F::Output {
+    let (mut operation, mut fallback) = (pin!(operation), None);
     poll_fn(|cx| {
         let result = operation.as_mut().poll(cx);
         if result.is_pending() {
@@ -104,9 +123,10 @@ fn watch_rings(epoll: &OwnedFd) -> bool {
         };
         // SAFETY: the call only reads `event`, which outlives it. It changes no file but our set, so it does no harm
         // even if another thread has closed that ring since.
-        unsafe {
-            libc::epoll_ctl(epoll.as_raw_fd(), libc::EPOLL_CTL_ADD, *ring, &raw mut event) == 0
-        }
+        let result = unsafe {
+            libc::epoll_ctl(epoll.as_raw_fd(), libc::EPOLL_CTL_ADD, *ring, &raw mut event)
+        };
+        result == 0 || io::Error::last_os_error().kind() == io::ErrorKind::AlreadyExists
     };
     !rings.is_empty() && rings.iter().all(add)
 }
@@ -123,13 +143,9 @@ mod tests {
         for (is_busy, can_watch) in [(false, true), (true, true), (false, false), (true, false)] {
             let path = tempfile::NamedTempFile::new().expect("there is room").into_temp_path();
             run_test(async {
-                if !can_watch {
-                    Reactor::current()
-                        .expect("it is a shard")
-                        .rings
-                        .are_watched
-                        .get_or_init(|| false);
-                }
+                let reactor = Reactor::current().expect("it is a shard");
+                // It fails if the ring of another test closes meanwhile.
+                assert!(!can_watch || (0..100).any(|_| watch_rings(&reactor.epoll)));
                 if is_busy {
                     spawn(async {
                         loop {
@@ -138,10 +154,14 @@ mod tests {
                     })
                     .detach();
                 }
-                let file = on_ring(BufferedFile::create(&path)).await.expect("it is there");
+                let file = drive(&reactor, can_watch, BufferedFile::create(&path))
+                    .await
+                    .expect("it is there");
                 for at in 0..20 {
-                    on_ring(file.write_at(vec![1], at)).await.expect("there is room");
-                    on_ring(file.fdatasync()).await.expect("the disk works");
+                    drive(&reactor, can_watch, file.write_at(vec![1], at))
+                        .await
+                        .expect("there is room");
+                    drive(&reactor, can_watch, file.fdatasync()).await.expect("the disk works");
                 }
             });
             assert_eq!(fs::read(path).expect("it is there"), [1; 20]);
