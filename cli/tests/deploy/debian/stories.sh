@@ -131,6 +131,20 @@ story_beside_a_foreign_unit() {
   install_fails 'process '
 }
 
+# The unit does not say what its script runs.
+story_unit_with_a_wrapper() {
+  apt install /mnt/trixie/*
+  printf '%s\n' '#!/bin/sh' 'exec /usr/bin/etcd' >/opt/run-etcd
+  chmod +x /opt/run-etcd
+  drop_in ExecStart= ExecStart=/opt/run-etcd
+  systemctl restart etcd
+  serves 3.5.
+  apt install /mnt/keel.deb
+  serves keel
+  apt purge keel
+  serves 3.5.
+}
+
 # As under the kubelet, etcd runs as root and without etcd.service. The host has had etcd-server before.
 story_beside_another_etcd() {
   apt install /mnt/trixie/*
