@@ -512,7 +512,7 @@ const OWN: &[Flag] = &[
     switch(
         "disconnect-clients",
         "false",
-        "Refuses the calls of all clients while this member cannot serve, so that every library fails \
+        "Refuses the calls of all clients while this member cannot serve, so that more libraries fail \
          over. Leave it off if a client can reach only this member. It does nothing with \
          --redirect-clients=false.",
     ),
