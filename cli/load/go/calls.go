@@ -23,7 +23,7 @@ func repeated(callers int, call call) func(*cluster) []figure {
 		var running sync.WaitGroup
 		for caller := range callers {
 			running.Go(func() {
-				for nth := 0; time.Now().Before(end); nth++ {
+				for nth := 0; time.Now().Before(end) || nth*callers < samplesMin; nth++ {
 					begun := time.Now()
 					check(call(client.Ctx(), client, fmt.Sprintf("key/%d/%d", caller, nth)))
 					millis[caller] = append(millis[caller], millisSince(begun))
@@ -32,7 +32,7 @@ func repeated(callers int, call call) func(*cluster) []figure {
 		}
 		running.Wait()
 		all := slices.Concat(millis...)
-		return append(meter(len(all)), figure{"p99 ms", quantile(all, 0.99)}, figure{"p99.9 ms", quantile(all, 0.999)})
+		return append(meter(len(all)), figure{"p99 ms", p99(all)})
 	}
 }
 
@@ -64,6 +64,17 @@ func fill(client *clientv3.Client, prefix string, keys, size int) {
 			puts = append(puts, clientv3.OpPut(fmt.Sprint(prefix, nth), value))
 		}
 		must(client.Txn(client.Ctx()).Then(puts...).Commit())
+	}
+}
+
+// turnOver takes the servers to where they reuse their files, and leaves the store small.
+func turnOver(client *clientv3.Client, megabytes int) {
+	value := randomText(1_000_000)
+	for nth := range megabytes {
+		revision := must(client.Put(client.Ctx(), "first", value)).Header.Revision
+		if nth%100 == 99 {
+			must(client.Compact(client.Ctx(), revision, clientv3.WithCompactPhysical()))
+		}
 	}
 }
 

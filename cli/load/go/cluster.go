@@ -79,9 +79,10 @@ func (c *cluster) startMember(member, size int, state string) {
 	}
 	name := fmt.Sprint("m", member)
 	dir := filepath.Join(c.dir, name)
-	check(os.Mkdir(dir, 0o700))
+	check(os.MkdirAll(dir, 0o700))
 	values := strings.NewReplacer("{name}", name, "{dir}", dir, "{peers}", strings.Join(peers, ","), "{state}", state,
-		"{address}", clientAddress(member), "{peer}", peerURL(member), "{cert}", c.certFile(), "{key}", c.keyFile())
+		"{address}", clientAddress(member), "{http}", fmt.Sprint("127.0.0.1:", 23810+member),
+		"{peer}", peerURL(member), "{cert}", c.certFile(), "{key}", c.keyFile())
 	words := strings.Fields(c.command)
 	for nth, word := range words {
 		words[nth] = values.Replace(word)
@@ -143,8 +144,14 @@ func (c *cluster) remove() {
 		client.Close()
 	}
 	for _, process := range c.processes {
+		kill(process)
+	}
+	check(os.RemoveAll(c.dir))
+}
+
+func kill(process *exec.Cmd) {
+	if process.ProcessState == nil {
 		check(process.Process.Kill())
 		process.Wait()
 	}
-	check(os.RemoveAll(c.dir))
 }

@@ -15,7 +15,6 @@ import (
 )
 
 const (
-	writers         = 100
 	writesPerSecond = 10_000
 	// Each writer updates so many objects of each resource in turn.
 	objectsPerWriter = 40
@@ -36,7 +35,7 @@ type resource struct {
 }
 
 func kubernetes(servers *cluster) []figure {
-	events := servers.connect()
+	events, writers := servers.connect(), *writers
 	resources := []resource{
 		{"/registry/leases/", 500, 501, servers.connect(), clientv3.NoLease},
 		{"/registry/pods/", 5000, 20_000, servers.connect(), clientv3.NoLease},
@@ -46,11 +45,16 @@ func kubernetes(servers *cluster) []figure {
 	if *pace > 0 {
 		rate = *pace
 	}
-	order := slices.Repeat(mix, max(1, int(turn.Seconds()*float64(rate))/writers/len(mix)))
+	order := slices.Repeat(mix, 1+(max(samplesMin, int(turn.Seconds()*float64(rate)))-1)/writers/len(mix))
 	var running sync.WaitGroup
-	delays, latencies := make([][]float64, len(resources)), make([][]float64, writers)
-	for nth, resource := range resources {
-		own := slices.DeleteFunc(slices.Clone(order), func(other int) bool { return other != nth })
+	delays, latencies := make([][]float64, len(resources)**watches), make([][]float64, writers)
+	for nth := range delays {
+		own := slices.DeleteFunc(slices.Clone(order), func(other int) bool { return other != nth%len(resources) })
+		resource := resources[nth%len(resources)]
+		if nth >= len(resources) {
+			// That of another API server.
+			resource.client = servers.connect()
+		}
 		receive := resource.watch(writers * len(own))
 		running.Go(func() { delays[nth] = receive() })
 	}
@@ -62,8 +66,9 @@ func kubernetes(servers *cluster) []figure {
 	lists := listAndCompact(resources)
 	running.Wait()
 	return append(meter(writers*len(order)),
-		figure{"write p99 ms", quantile(slices.Concat(latencies...), 0.99)},
-		figure{"event p99 ms", quantile(slices.Concat(delays...), 0.99)},
+		figure{"write p99 ms", p99(slices.Concat(latencies...))},
+		figure{"write median ms", quantile(slices.Concat(latencies...), 0.5)},
+		figure{"event p99 ms", p99(slices.Concat(delays...))},
 		figure{"lists ms", lists})
 }
 
@@ -92,15 +97,21 @@ func write(writer int, resources []resource, order []int, halfway chan<- struct{
 	first, revisions, written := time.Now(), map[string]int64{}, make([]int, len(resources))
 	value := []byte(randomText(resources[1].most))
 	for step := range order {
+		begun := time.Now()
 		if *pace > 0 {
-			time.Sleep(time.Until(first.Add(time.Duration(step*writers+writer) * time.Second / time.Duration(*pace))))
+			// A write that had to wait for the one before it counts from when it was due.
+			begun = first.Add(time.Duration(step**writers+writer) * time.Second / time.Duration(*pace))
+			if early := time.Until(begun); early > 0 {
+				time.Sleep(early)
+				begun = time.Now()
+			}
 		}
 		if step == len(order)/2 {
 			halfway <- struct{}{}
 		}
 		nth := order[(step+writer)%len(order)]
 		r, object := resources[nth], writer*objectsPerWriter+written[nth]%objectsPerWriter
-		key, begun := fmt.Sprintf("%snamespace-%d/object-%d", r.prefix, writer, object), time.Now()
+		key := fmt.Sprintf("%snamespace-%d/object-%d", r.prefix, writer, object)
 		binary.BigEndian.PutUint64(value, uint64(begun.Sub(epoch)))
 		revisions[key] = r.update(key, string(value[:r.least+object*7919%(r.most-r.least)]), revisions[key])
 		millis = append(millis, millisSince(begun))
@@ -131,6 +142,6 @@ func listAndCompact(resources []resource) float64 {
 		revisions = append(revisions, listed.Header.Revision)
 	}
 	millis, client := millisSince(begun), resources[0].client
-	must(client.Compact(client.Ctx(), revisions[0]/2))
+	must(client.Compact(client.Ctx(), (revisions[0]+int64(*warmUp))/2))
 	return millis
 }

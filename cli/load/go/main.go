@@ -5,13 +5,16 @@
 // The servers take turns. Each turn starts on new directories below the current one. The program prints the medians
 // as a table, with the factor by which the first server is better than each other one.
 //
-// A command gets etcd's flags, unless it names {dir}, {address}, {cert} and {key} itself.
+// A command gets etcd's flags, unless it names {dir}, {address}, {cert} and {key} itself. {http} is a further
+// address, for --listen-client-http-urls.
 package main
 
 import (
+	"encoding/json"
 	"flag"
 	"fmt"
 	"log"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -19,15 +22,22 @@ import (
 )
 
 var (
-	rowNames    = flag.String("rows", "put,put-1,put-large,txn,range", "also kubernetes, neighbour, join and join-busy")
+	rowNames    = flag.String("rows", "put,put-1,put-large,txn,range", "also put-20, range-1, kubernetes, neighbour, failover, large, join and join-busy")
 	rounds      = flag.Int("rounds", 3, "turns of each server")
 	turn        = flag.Duration("turn", 3*time.Second, "length of a turn; kubernetes makes 10,000 writes for each second")
 	pace        = flag.Int("pace", 0, "writes a second in kubernetes; 0 is as fast as possible")
+	writers     = flag.Int("writers", 100, "writers in kubernetes")
+	watches     = flag.Int("watches", 1, "watches of each resource in kubernetes")
+	warmUp      = flag.Int("warm-up", 0, "megabytes that are written and compacted before each turn")
+	printsJSON  = flag.Bool("json", false, "print a line of JSON for each figure of each turn, and no table")
 	members     = flag.Int("members", 1, "members of each cluster")
 	serverCores = flag.String("server-cores", "0", "in the format of taskset; pin this program to others")
 	megabytes   = flag.Int("megabytes", 900, "size of the store in join")
 	politeIn    = flag.String("polite-in", "", "run only the polite client of neighbour, for the cluster in this directory")
 )
+
+// The least number of calls behind a p99.
+const samplesMin = 2000
 
 type figure struct {
 	name  string
@@ -36,10 +46,14 @@ type figure struct {
 
 var rows = map[string]func(*cluster) []figure{
 	"put":        repeated(100, put(256)),
+	"put-20":     repeated(20, put(256)),
 	"put-1":      repeated(1, put(256)),
 	"put-large":  repeated(10, put(64<<10)),
 	"txn":        repeated(100, compareAndPut),
 	"range":      repeated(1000, get),
+	"range-1":    repeated(1, get),
+	"failover":   failover,
+	"large":      large,
 	"kubernetes": kubernetes,
 	"neighbour":  neighbour,
 	"join":       join(0),
@@ -65,19 +79,37 @@ func main() {
 		}
 		names, commands = append(names, name), append(commands, command)
 	}
-	fmt.Printf("| row | figure | %s |\n|---|---|%s\n", strings.Join(names, " | "), strings.Repeat("---|", len(names)))
+	if !*printsJSON {
+		fmt.Printf("| row | figure | %s |\n|---|---|%s\n", strings.Join(names, " | "), strings.Repeat("---|", len(names)))
+	}
 	for _, row := range selected {
 		turns := make([][][]figure, len(commands))
-		for range *rounds {
-			for nth, command := range commands {
-				servers := startCluster(command)
+		for round := range *rounds {
+			for place := range commands {
+				nth := (round + place) % len(commands)
+				servers := startCluster(commands[nth])
+				turnOver(servers.connect(), *warmUp)
 				figures := rows[row](servers)
 				servers.remove()
 				fmt.Fprintf(os.Stderr, "%s: %s: %.5v\n", row, names[nth], values(figures))
 				turns[nth] = append(turns[nth], figures)
 			}
 		}
-		printRow(row, turns)
+		if *printsJSON {
+			printJSON(names, turns)
+		} else {
+			printRow(row, turns)
+		}
+	}
+}
+
+func printJSON(names []string, turns [][][]figure) {
+	for nth, name := range names {
+		for _, figure := range slices.Concat(turns[nth]...) {
+			if !math.IsNaN(figure.value) {
+				check(json.NewEncoder(os.Stdout).Encode([]any{name, figure.name, figure.value}))
+			}
+		}
 	}
 }
 
@@ -116,6 +148,13 @@ func median(turns [][]figure, nth int) float64 {
 func quantile(values []float64, share float64) float64 {
 	slices.Sort(values)
 	return values[int(share*float64(len(values)))]
+}
+
+func p99(values []float64) float64 {
+	if len(values) < samplesMin {
+		log.Panicf("a p99 needs %d samples, and has %d: lengthen -turn", samplesMin, len(values))
+	}
+	return quantile(values, 0.99)
 }
 
 func millisSince(begun time.Time) float64 {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -13,29 +14,59 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The units of Linux's counters.
-const (
-	sectorKB   = 0.512
-	tickMicros = 10_000
-)
+// The unit of Linux's counters for devices.
+const sectorKB = 0.512
 
 // startMeter returns the function that ends the measurement, after so many calls.
 func startMeter(servers *cluster) func(calls int) []figure {
-	unix.Sync()
-	begun, cpu, device := time.Now(), cpuMicros(servers), deviceKB(servers.dir)
+	settle()
+	cpu, device, begun := cpuMicros(servers), deviceKB(servers.dir), time.Now()
 	return func(calls int) []figure {
+		seconds := time.Since(begun).Seconds()
+		settle()
 		return []figure{
-			{"calls/s", float64(calls) / time.Since(begun).Seconds()},
-			{"CPU µs each", (cpuMicros(servers) - cpu) / float64(calls)},
+			{"calls/s", float64(calls) / seconds},
+			{"CPU µs each", growth(cpu, cpuMicros(servers)) / float64(calls)},
 			{"device KB each", (deviceKB(servers.dir) - device) / float64(calls)},
 		}
 	}
 }
 
-func cpuMicros(servers *cluster) (sum float64) {
+// settle lets the servers and the kernel do the writes that they have put off.
+func settle() {
+	time.Sleep(250 * time.Millisecond)
+	unix.Sync()
+}
+
+// cpuMicros returns the CPU time of each server, and of each kernel thread: those complete the servers' I/O.
+func cpuMicros(servers *cluster) map[int]float64 {
+	pids, micros := kernelThreads(), map[int]float64{}
 	for _, process := range servers.processes {
-		stat := fmt.Sprintf("/proc/%d/stat", process.Process.Pid)
-		sum += (field(stat, 13) + field(stat, 14)) * tickMicros
+		pids = append(pids, process.Process.Pid)
+	}
+	for _, pid := range pids {
+		var used unix.Timespec
+		// The clock that clock_getcpuclockid returns.
+		if unix.ClockGettime(int32(^pid<<3|2), &used) == nil {
+			micros[pid] = float64(used.Nano()) / 1000
+		}
+	}
+	return micros
+}
+
+func kernelThreads() (pids []int) {
+	for _, path := range must(filepath.Glob("/proc/[0-9]*/status")) {
+		// They are the children of kthreadd. A process that has ended has no status.
+		if status, _ := os.ReadFile(path); strings.Contains(string(status), "\nPPid:\t2\n") {
+			pids = append(pids, must(strconv.Atoi(filepath.Base(filepath.Dir(path)))))
+		}
+	}
+	return pids
+}
+
+func growth(before, after map[int]float64) (sum float64) {
+	for pid, micros := range after {
+		sum += micros - before[pid]
 	}
 	return sum
 }
