@@ -2,6 +2,7 @@
 
 use crate::{launch, on_each_runtime};
 use keel_testing::calls::{get, put};
+use keel_testing::disks::small_disk;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::seccomp::{FORBIDDEN_BY_SYSTEMD, filtered};
 use keel_testing::server::{Launch, Server};
@@ -69,6 +70,27 @@ fn no_tuning_call_is_needed() {
             assert_recovers(launch_without(&calls, errno, launch)).await;
         });
     }
+}
+
+#[test]
+fn small_commits_stay_mapped_if_mincore_is_refused() {
+    let dir = temp_dir();
+    let mut launch = launch(dir.path(), "--runtime=tokio");
+    let disk = small_disk(&launch.data_dir(), 1 << 30);
+    launch.under = disk.enter();
+    block_on(async {
+        let mut server = launch_without(&[libc::SYS_mincore], libc::EPERM, launch);
+        server.ready().await;
+        for key in 0..KEYS {
+            put(server.endpoint(), &key.to_string(), "small").await;
+        }
+        // Only a copy into the mapping makes a page of it resident.
+        let maps = files::read_to_string(format!("/proc/{}/smaps", server.pid()));
+        let tail =
+            maps.lines().skip_while(|it| !(it.contains(" rw-s ") && it.ends_with(".segment")));
+        let resident = tail.filter_map(|it| it.strip_prefix("Rss:")).map(str::trim).next();
+        assert!(resident.is_some_and(|it| it != "0 kB"), "{resident:?}");
+    });
 }
 
 #[test]

@@ -82,7 +82,7 @@ impl MappedTail {
     }
 
     /// Whether all pages of a part are in memory, so that a copy would not wait for the device. Where the
-    /// kernel must not be asked they are presumed to be, and the copy shows whether they were.
+    /// kernel must not be asked, or refuses, they are presumed to be, and the copy shows whether they were.
     pub(super) fn is_in_memory(&self, at: u64, len: usize) -> bool {
         if !TuningCall::Mincore.is_survivable() {
             return true;
@@ -96,7 +96,7 @@ impl MappedTail {
         // range, and `pages` has as many.
         let result =
             unsafe { libc::mincore(address.cast(), end - start, pages.as_mut_ptr().cast()) };
-        result == 0 && pages.iter().all(|page| page & 1 == 1)
+        result != 0 || pages.iter().all(|page| page & 1 == 1)
     }
 
     pub(super) fn is_of(&self, handle: &Arc<fs::File>) -> bool {
