@@ -10,7 +10,7 @@ use keel_process::{InitDaemon, Recorder, ServerSetup};
 use keel_server::startup::{Handover, Startup};
 use keel_server::telemetry::metrics::Process;
 use keel_server::{
-    self, Config, Handle, Metrics, RunningServer, ServerParts, Shard, lifecycle_log,
+    self, Config, Handle, Metrics, OpenRecorder, RunningServer, ServerParts, Shard, lifecycle_log,
 };
 use keel_storage::disk::{Disk, MapDisk};
 use rustix::process::{Resource, getrlimit};
@@ -90,11 +90,21 @@ pub async fn start<N: Net, D: Disk>(
     config: Config,
     world: World<N, D>,
 ) -> Result<Running, Failure> {
+    start_with_recorder(config, world, None).await
+}
+
+/// [`start`] with a recorder in place of the configured one, which needs real files.
+#[doc(hidden)]
+pub async fn start_with_recorder<N: Net, D: Disk>(
+    config: Config,
+    world: World<N, D>,
+    recorder: Option<OpenRecorder<'_>>,
+) -> Result<Running, Failure> {
     let beside = |shard: Shard<TokioHost<N>>| {
         tokio::task::spawn_local(shard.run());
         Ok(())
     };
-    launch(Arc::new(config), world, Metrics::new(), None, beside).await
+    launch(Arc::new(config), world, Metrics::new(), None, recorder, beside).await
 }
 
 /// Serves until SIGTERM or SIGINT, then stops gracefully. Blocks the thread that calls it.
@@ -159,7 +169,7 @@ async fn serve(
     let metrics = Metrics::new();
     // Metrics of the process are registered only here: simulated members share one process.
     metrics.register(Process::default());
-    let running = launch(Arc::clone(&config), world, metrics, handover, spawn_shard).await?;
+    let running = launch(Arc::clone(&config), world, metrics, handover, None, spawn_shard).await?;
     let signals = tokio::task::spawn_local(stop_on_signals(running.stop.clone(), logger.clone())?);
     let result = running.ended().await;
     signals.abort();
@@ -173,18 +183,20 @@ async fn launch<N: Net, D: Disk>(
     world: World<N, D>,
     metrics: Metrics,
     handover: Option<Handover<TokioHost<N>>>,
+    recorder: Option<OpenRecorder<'_>>,
     place: impl Fn(Shard<TokioHost<N>>) -> Result<(), Failure>,
 ) -> Result<Running, Failure> {
     let World { net, disk, clock, seed, journal: logger, init } = world;
     let stop = Stop::new();
     let (tls, local) = (config.tls.to_peers.clone(), config.local_peer_address());
+    let configured = |run, epoch| Recorder::recorder(&config, run, epoch, &logger);
     let parts = ServerParts {
         host: TokioHost { net, clock, tls, local },
         disk,
         seed,
         logger: logger.clone(),
         metrics,
-        recorder: &|run, epoch| Recorder::recorder(&config, run, epoch, &logger),
+        recorder: recorder.unwrap_or(&configured),
         descriptors: getrlimit(Resource::Nofile).current,
         ready: Box::new(move || init.notify()),
         stop: stop.clone(),

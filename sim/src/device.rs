@@ -216,6 +216,8 @@ pub struct Device {
     pub(crate) deployment_stamp: Option<u64>,
     pub(crate) quarantine: DeviceQuarantine,
     pub(crate) mappings: Mappings,
+    /// The size of a flight recording on the same disk.
+    pub(crate) recorded_bytes: u64,
     /// Whether allocations fail.
     pub full: bool,
     /// The size of the disk, unless it is endless.
@@ -267,7 +269,8 @@ impl Device {
 
     fn used_bytes(&self) -> u64 {
         let images = self.files.values().chain(self.unpublished.values());
-        let held = self.quarantine.used_bytes() + self.mappings.unlinked_bytes();
+        let held =
+            self.quarantine.used_bytes() + self.mappings.unlinked_bytes() + self.recorded_bytes;
         images.map(|image| image.len as u64).sum::<u64>() + self.etcds.used_bytes() + held
     }
 

@@ -197,8 +197,30 @@ fn holders_of_disk_space_have_to_give_way() {
     let events: String = (1..=6)
         .flat_map(|nth| Scenario::random(Level::World, 16 * nth - 2).run().event_log)
         .collect();
-    for line in ["the archive gives up a checkpoint", "ended unfinished snapshots and lists"] {
+    for line in [
+        "the archive gives up a checkpoint",
+        "ended unfinished snapshots and lists",
+        "a recording gives way",
+        "deleted a quarantined copy",
+    ] {
         assert!(events.contains(line), "{line}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_copy_that_a_repair_has_left_stays_until_its_room_is_needed() {
+    let repair = include_str!("../scenarios/world/damage_is_found_at_a_start.txt");
+    for (fault, is_deleted) in
+        [("", false), ("at 12s limit-disk n1 1KiB\nat 13s free-disk n1", true)]
+    {
+        let report = Scenario::parse(&format!("{repair}run 14s\n{fault}")).expect(fault).run();
+        assert_eq!(report.violation, None);
+        assert_eq!(
+            report.event_log.concat().contains("deleted a quarantined copy"),
+            is_deleted,
+            "{fault}"
+        );
     }
 }
 

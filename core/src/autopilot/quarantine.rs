@@ -1,7 +1,9 @@
 //! Quarantined copies: what each holds, when it is redundant, and when it may come back.
 
 use super::{Health, MemberStage, Report, Survey, Wait, best_survivor, majority, wait_for_leader};
-use crate::types::{Index, Term};
+use crate::members::Cluster;
+use crate::storage::wal::LogOwner;
+use crate::types::{Index, NodeId, Term};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -70,6 +72,9 @@ pub struct CopyLabel {
     pub reached: i64,
     /// Whether the cluster has had the alarm for the writes that it has lost.
     pub is_reported: bool,
+    /// The id under which a member with damaged files has rejoined, if the cluster
+    /// [continued their history](crate::startup::StartMachine::known_owner).
+    pub rejoined: Option<NodeId>,
 }
 
 impl CopyLabel {
@@ -83,10 +88,12 @@ impl CopyLabel {
             successor,
             reached,
             is_reported,
+            rejoined,
         } = self;
+        let rejoined = rejoined.map(|NodeId(id)| format!("rejoined {id:x}\n")).unwrap_or_default();
         let text = format!(
             "reason {}\ncluster {cluster:x}\nterm {term}\nindex {index}\nsuccessor {successor:x}\n\
-             reached {reached}\nreported {is_reported}\n",
+             reached {reached}\nreported {is_reported}\n{rejoined}",
             reason.name()
         );
         format!("{text}crc {:x}\n", crate::storage::wal::checksum(0, &[text.as_bytes()]))
@@ -96,7 +103,9 @@ impl CopyLabel {
     #[must_use]
     pub fn decode(text: &str) -> Option<CopyLabel> {
         let values: Vec<_> = text.split_whitespace().skip(1).step_by(2).collect();
-        let [reason, cluster, term, index, successor, reached, is_reported, _] = values[..] else {
+        let [reason, cluster, term, index, successor, reached, is_reported, ref rejoined @ .., _] =
+            values[..]
+        else {
             return None;
         };
         let label = CopyLabel {
@@ -106,6 +115,7 @@ impl CopyLabel {
             successor: u64::from_str_radix(successor, 16).ok()?,
             reached: reached.parse().ok()?,
             is_reported: is_reported.parse().ok()?,
+            rejoined: rejoined.first().and_then(|id| u64::from_str_radix(id, 16).ok()).map(NodeId),
         };
         (label.encode() == text).then_some(label)
     }
@@ -120,6 +130,7 @@ impl CopyLabel {
     #[must_use]
     pub fn may_be_unique(&self, survey: &Survey) -> bool {
         survey.best_informed().and_then(|it| self.covered_at(it.cluster.id)).is_none()
+            && !survey.own().running().is_some_and(|it| self.is_repaired_in(&it.cluster))
     }
 
     /// Whether its owner, and healthy voters that are a quorum of the desired size, have applied all that it holds.
@@ -135,6 +146,32 @@ impl CopyLabel {
             health.healthy.contains(id) && running.is_some_and(|it| it.applied >= index)
         });
         own.applied >= index && holders.count() >= majority(size.max(health.voters))
+    }
+
+    /// The label after a known owner has rejoined with a state at this index. `None` if that state is behind the files:
+    /// the owner may have served a restored cluster from another volume, and a restore begins the indexes anew.
+    #[must_use]
+    pub fn after_repair(self, owner: LogOwner, id: NodeId, index: Index) -> Option<CopyLabel> {
+        (index >= owner.commit).then_some(CopyLabel {
+            cluster: owner.cluster,
+            rejoined: Some(id),
+            ..self
+        })
+    }
+
+    /// Whether a member deletes the copy when writes need its room: the state that it has applied has all writes of it.
+    #[must_use]
+    pub fn gives_way(&self, cluster: &Cluster, applied: Index) -> bool {
+        self.is_repaired_in(cluster)
+            || self.covered_at(cluster.id).is_some_and(|index| index <= applied)
+    }
+
+    /// Whether damaged files are only of use for a diagnosis. The new id was drawn at random and added after all their
+    /// writes, so a state that knows it has those too. One from an older backup or a lagging survivor does not know it.
+    #[must_use]
+    pub fn is_repaired_in(&self, cluster: &Cluster) -> bool {
+        let is_known = |id| cluster.members.contains_key(&id) || cluster.removed.contains(&id);
+        self.cluster == cluster.id && self.rejoined.is_some_and(is_known)
     }
 
     /// The index at which a cluster has every acknowledged write of the copy.

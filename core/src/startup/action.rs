@@ -3,6 +3,7 @@
 use super::{AskedPeer, Backup, BackupListing, RejoinProposal, StartStage};
 use crate::autopilot::{MemberStage, QuarantineReason, Signs, Survey};
 use crate::members::{Cluster, Member};
+use crate::storage::wal::LogOwner;
 use crate::types::{NodeId, Term};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -73,11 +74,13 @@ pub struct FileDamage {
     pub cause: String,
     /// Whether a refusal tells the operator how to repair the member. Some causes name another way out.
     pub advises_repair: bool,
+    /// That of files that cannot be read, if their log still names it.
+    pub owner: Option<LogOwner>,
 }
 
 impl From<&str> for FileDamage {
     fn from(cause: &str) -> FileDamage {
-        FileDamage { cause: cause.into(), advises_repair: false }
+        FileDamage { cause: cause.into(), advises_repair: false, owner: None }
     }
 }
 

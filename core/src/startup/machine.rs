@@ -23,6 +23,7 @@ use crate::autopilot::{
     rival_at_start, upholds_contradiction, wait_for_place,
 };
 use crate::rng::Rng;
+use crate::storage::wal::LogOwner;
 use crate::types::{NodeId, Term};
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -92,6 +93,9 @@ pub struct StartMachine {
     proposed: Option<RejoinProposal>,
     /// Why the files wait for a replacement.
     defect: Option<(QuarantineReason, String)>,
+    /// That of damaged files, and whether the cluster is [known](StartMachine::known_owner) to have its writes.
+    owner: Option<LogOwner>,
+    is_owner_known: bool,
     member: FoundMember,
     voted_until: Term,
     /// The peers' agreement to bootstrap, while the archive is checked.
@@ -125,6 +129,8 @@ impl StartMachine {
             deference: Deference::default(),
             proposed: None,
             defect: None,
+            owner: None,
+            is_owner_known: false,
             member: FoundMember::default(),
             voted_until: Term::default(),
             agreement: None,
@@ -332,6 +338,7 @@ impl StartMachine {
         if self.wanted_copy.take_if(|_| !may_restore_copy(survey)).is_some() {
             self.plan.push_back(Warn("not restoring the copy: the other members are back", None));
         }
+        self.review_owner(survey.running().map(|(_, it)| &it.cluster));
         let defect = self.defect.as_ref().map(|(reason, _)| *reason);
         match (self.phase, self.wanted_copy) {
             (Vacant, Some(copy)) => {
@@ -474,6 +481,7 @@ impl StartMachine {
             self.warn("this member's data is damaged", "error", &damage.cause);
         }
         self.defect = Some((QuarantineReason::Damaged, damage.cause.clone()));
+        self.owner = damage.owner;
         self.repair_or(StartRefusal::Damaged(damage));
     }
 

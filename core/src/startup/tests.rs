@@ -4,6 +4,7 @@ use super::*;
 use crate::autopilot::{MemberStage, QuarantineReason, Report, Running, Signs, Survey};
 use crate::members::{Cluster, Member};
 use crate::storage::disk::REPAIR_ADVICE;
+use crate::storage::wal::LogOwner;
 use crate::types::{Index, NodeId, Term};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -119,9 +120,11 @@ fn directory(words: &str) -> StartEvent {
 fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent {
     match (action, words) {
         (_, "fails") => StartEvent::Failed(String::new()),
-        (_, "damaged") => {
-            StartEvent::Damaged(FileDamage { cause: "a bad sector".into(), advises_repair: true })
-        }
+        (_, "damaged") => StartEvent::Damaged(FileDamage {
+            cause: "a bad sector".into(),
+            advises_repair: true,
+            owner: Some(LogOwner { cluster: CLUSTER, id: ME, commit: Index(4) }),
+        }),
         (StartAction::Inspect, _) => directory(words),
         (StartAction::Read, "etcd's") => StartEvent::NeedsImport,
         (StartAction::Read, _) => StartEvent::Intact(FoundMember {
@@ -188,7 +191,9 @@ fn check(table: &str) {
             }
             assert!(name == "refuse" || !advises_repair(&action), "{action:?}: {line}");
             assert_eq!(action.name(), name, "{line}");
-            if matches!(
+            if ["known", "unknown"].contains(&words) {
+                assert_eq!(machine.known_owner().is_some(), words == "known", "{line}");
+            } else if matches!(
                 action,
                 StartAction::Run(_)
                     | StartAction::Refuse(_)
@@ -223,6 +228,27 @@ fn with_etcds_flags_a_member_starts_as_etcd_does() {
         force    | inspect(empty), refuse(NothingToForce)
         ",
     );
+}
+
+#[test]
+fn a_cluster_knows_damaged_files_only_if_their_member_has_served_in_it() {
+    let (begin, end) = ("inspect(member), read(damaged)", "record, quarantine");
+    check(&format!("
+        repair    | {begin}, ask(led+served1 led+served1), record, propose(known)
+        repair    | {begin}, ask(served1 served1), record, propose, ask(removed1 removed1), propose(known)
+        repair    | {begin}, ask(served1 served1), record, propose, ask(led led), propose(unknown)
+        repair    | {begin}, ask(served1 served1), record, propose, ask(served1 silent), wait,
+                    ask(removed1 removed1), propose(unknown)
+        repair    | {begin}, ask(led led), record, propose(unknown)
+        repair    | {begin}, ask(led+served1 silent), wait, ask(led led), record, propose(unknown)
+        repair    | {begin}, ask(led+served1 led), record, propose(unknown)
+        repair    | {begin}, ask(drawn1+served1 drawn1+served1), record, propose(unknown)
+        repair    | inspect(member), read(corrupt), ask(led+served1 led+served1), record, propose(unknown)
+        autopilot | {begin}, ask(damaged led+served1 led+served1), {end}(known)
+        autopilot | {begin}, ask(damaged led led), {end}(unknown)
+        autopilot | {begin}, ask(damaged led+removed1 led+removed1), {end}(unknown)
+        autopilot | {begin}, ask(damaged led+served1+foreign led+served1+foreign), {end}(unknown)
+        "));
 }
 
 #[test]

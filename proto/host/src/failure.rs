@@ -28,7 +28,7 @@ impl fmt::Display for Failure {
 }
 
 impl From<FileDamage> for Failure {
-    fn from(FileDamage { cause, advises_repair }: FileDamage) -> Failure {
+    fn from(FileDamage { cause, advises_repair, .. }: FileDamage) -> Failure {
         Failure { advises_repair, ..Failure::damage(cause) }
     }
 }
@@ -95,7 +95,7 @@ impl Failure {
         if !self.is_damage() {
             return Err(self);
         }
-        Ok(FileDamage { cause: self.line, advises_repair: self.advises_repair })
+        Ok(FileDamage { cause: self.line, advises_repair: self.advises_repair, owner: None })
     }
 
     /// This machine does not support what was configured.

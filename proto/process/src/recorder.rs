@@ -44,6 +44,8 @@ pub struct Recorder {
     /// Its directory and the server's log, if it shares a file system with the member's data. The released type
     /// is unwind safe, and a logger is not.
     beside_data: AssertUnwindSafe<Option<(PathBuf, Logger)>>,
+    /// The thread that deletes such a recording.
+    deletion: AssertUnwindSafe<Option<thread::JoinHandle<()>>>,
 }
 
 impl Recorder {
@@ -94,6 +96,7 @@ impl Recorder {
             writer: RecordingWriter::new(Instant(0)),
             queue,
             beside_data: AssertUnwindSafe(None),
+            deletion: AssertUnwindSafe(None),
         })
     }
 }
@@ -138,8 +141,12 @@ impl InputRecorder for Recorder {
         queue.close();
     }
 
-    fn give_way(&mut self) -> bool {
-        let Some((dir, logger)) = self.beside_data.clone() else { return false };
+    fn holds_room(&self) -> bool {
+        self.beside_data.is_some() || self.deletion.as_ref().is_some_and(|it| !it.is_finished())
+    }
+
+    fn give_way(&mut self) {
+        let Some((dir, logger)) = self.beside_data.take() else { return };
         let queue = Arc::clone(&self.queue);
         let delete = move || {
             queue.discard();
@@ -149,7 +156,7 @@ impl InputRecorder for Recorder {
             }
         };
         // The writing thread may have ended at the full disk already.
-        thread::Builder::new().name(THREAD.to_owned()).spawn(delete).is_ok()
+        *self.deletion = thread::Builder::new().name(THREAD.to_owned()).spawn(delete).ok();
     }
 }
 

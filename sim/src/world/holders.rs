@@ -1,21 +1,28 @@
 //! Twin runs: whatever holds disk space for something else costs no write.
 //!
 //! A writer overwrites and compacts a store on small disks. In one twin, downloads, lists and the archive hang at
-//! random points.
+//! random points, a recording grows on the same disk, and a repair has left its copy there.
 
+use super::context::RunContext;
+use super::machine::Machine;
 use super::net::WorldNet;
 use super::{World, on_a_thread, size};
+use crate::device::Device;
 use crate::grpc_client::{Connection, Testbed, origin};
 use crate::invariants::Violation;
+use crate::member::CLUSTER;
 use crate::random::Random;
 use crate::report::Report;
 use crate::scenario::Scenario;
 use crate::walk::Timeline;
 use http::Request;
 use http_body_util::{BodyExt, Full};
-use keel_core::{Instant, Order, Reply};
+use keel_core::autopilot::{CopyLabel, QuarantineReason};
+use keel_core::disk::{DiskOp, File};
+use keel_core::{Boot, Config, Input, Instant, Node, NodeId, Order, Reply};
 use keel_host::Failure;
 use keel_process::HeldSnapshot;
+use keel_server::InputRecorder;
 use keel_server::archive::{ArchiveParts, ArchiveWriter};
 use keel_wire::files::bbolt::{Contents, export};
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -77,6 +84,18 @@ impl World {
                 let archive = HangingArchive { seed: random.number(), period: knobs.run / 4 };
                 machine.archive.replace(Some(Arc::new(archive)));
             }
+            if random.happens(400) {
+                let len = knobs.keys * knobs.value_size * random.between(1, 6);
+                leave_copy(&mut machine.device.borrow_mut(), machine.id.get(), len);
+            }
+            if random.happens(400) {
+                machine.recorder.set(Some(Box::new(GrowingRecording {
+                    context: Rc::clone(&self.context),
+                    machine: Rc::clone(machine),
+                    random: Random::stream(random.number(), "recorder"),
+                    has_ended: false,
+                })));
+            }
             for _ in 0..random.below(5) {
                 let (net, member, read) =
                     (WorldNet::of_clients(&self.context), machine.at, *random.pick(&READS));
@@ -88,6 +107,17 @@ impl World {
             }
         }
     }
+}
+
+/// Quarantines damaged files of this size, as the repair does that gives a member its id.
+fn leave_copy(device: &mut Device, id: NodeId, len: u64) {
+    let (reason, rejoined) = (QuarantineReason::Damaged, Some(id));
+    let label = CopyLabel { reason, cluster: CLUSTER, rejoined, ..CopyLabel::default() };
+    device
+        .execute_op(&DiskOp::Allocate { file: File::State(1), len })
+        .expect("the disk is still endless");
+    device.quarantine.open().label(&label.encode()).expect("the device works");
+    device.set_aside();
 }
 
 /// Never retries.
@@ -155,5 +185,48 @@ impl ArchiveWriter for HangingArchive {
             }
         });
         Ok(())
+    }
+}
+
+/// Takes disk space as a flight recording does: a little for each input, and at times a whole state at once.
+struct GrowingRecording {
+    context: Rc<RunContext>,
+    machine: Rc<Machine>,
+    random: Random,
+    has_ended: bool,
+}
+
+impl InputRecorder for GrowingRecording {
+    fn record_boot(&mut self, _: &Config, _: &Boot, _: u64, _: Instant) {}
+
+    fn step(&mut self, node: &Node, _: Instant, _: &Input) {
+        let bytes = match self.random.happens(2) {
+            _ if self.has_ended => return,
+            true => node.view().kv.usage().in_use.cast_unsigned(),
+            false => self.random.below(self.context.knobs.value_size / 4),
+        };
+        let mut device = self.machine.device.borrow_mut();
+        device.recorded_bytes += bytes.min(device.free_bytes());
+    }
+
+    fn poll(&mut self, _: &Node, _: bool) {}
+
+    fn end(&mut self, _: &Node) {}
+
+    fn holds_room(&self) -> bool {
+        self.machine.device.borrow().recorded_bytes > 0
+    }
+
+    fn give_way(&mut self) {
+        if std::mem::replace(&mut self.has_ended, true) {
+            return;
+        }
+        self.context.log_event("a recording gives way");
+        let (machine, delay) =
+            (Rc::clone(&self.machine), self.random.span(Duration::from_millis(500)));
+        tokio::task::spawn_local(async move {
+            sleep(delay).await;
+            machine.device.borrow_mut().recorded_bytes = 0;
+        });
     }
 }

@@ -18,10 +18,10 @@ use keel_host::logger::{Level, LogFormat};
 use keel_host::{FailureKind, Logger, Stop};
 use keel_process::InitDaemon;
 use keel_runtime_tokio::clock::Clock;
-use keel_runtime_tokio::{World, start};
+use keel_runtime_tokio::{World, start_with_recorder};
 use keel_server::archive::ArchiveWriter;
 use keel_server::config::AutopilotConfig;
-use keel_server::{Config, Handle};
+use keel_server::{Config, Handle, InputRecorder};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -75,6 +75,8 @@ pub(super) struct Machine {
     /// The autopilot's settings for the last start, if it has them.
     pub(super) autopilot: RefCell<Option<AutopilotConfig>>,
     pub(super) archive: RefCell<Option<Arc<dyn ArchiveWriter>>>,
+    /// The recorder for the next start.
+    pub(super) recorder: Cell<Option<Box<dyn InputRecorder>>>,
     /// The number of starts.
     pub(super) boots: Cell<u64>,
     /// Access to the running server, once it is up.
@@ -135,6 +137,7 @@ impl Machine {
             should_run: Cell::new(first && late.is_none()),
             autopilot: RefCell::default(),
             archive: RefCell::default(),
+            recorder: Cell::default(),
             boots: Cell::new(0),
             handle: RefCell::default(),
             stop: RefCell::default(),
@@ -287,7 +290,9 @@ impl Machine {
         let world = World { net, disk, clock, seed, journal: logger, init };
         let archive = self.archive.borrow().clone();
         let life = async {
-            let running = start(Config { archive, ..config }, world).await?;
+            let recorder = |_, _| Ok(self.recorder.take());
+            let running =
+                start_with_recorder(Config { archive, ..config }, world, Some(&recorder)).await?;
             self.handle.replace(Some(running.handle().clone()));
             self.stop.replace(Some(running.stopper()));
             running.ended().await

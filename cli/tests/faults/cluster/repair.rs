@@ -1,8 +1,9 @@
 //! A member whose disk is damaged takes its state from the others, if a flag allows it.
 
 use keel_load::cluster::set_initial_cluster;
-use keel_testing::calls::{DURING_ELECTION, ask, get_request, put_despite};
+use keel_testing::calls::{DURING_ELECTION, ask, get_request, put, put_despite};
 use keel_testing::cluster::{Cluster, mix_runtimes, with_cluster};
+use keel_testing::disks::small_disk;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::history::History;
 use keel_testing::server::{Launch, Server};
@@ -120,6 +121,73 @@ fn a_repair_that_was_cut_short_is_not_taken_for_a_whole_member() {
         })
         .await;
     });
+}
+
+#[test]
+fn damaged_files_give_way_to_writes_unless_the_cluster_was_restored() {
+    const EARLY: &str = "before the backup";
+    let (deleted, kept) = ("deleted a quarantined copy", "move member.damaged-N");
+    // If all three are restored, the last serves from a spare volume before its old one returns.
+    for (restored, line) in [(0, deleted), (2, kept), (3, kept)] {
+        let dir = temp_dir();
+        let mut plan = Cluster::plan(dir.path(), &vec![ours(); 3], &["--log-level=warn"]);
+        let disk = small_disk(&plan[2].data_dir(), 400 << 20);
+        plan[2].under = disk.enter();
+        block_on(async {
+            let mut cluster = Cluster::launch(dir.path(), plan).await;
+            let backup = dir.path().join("backup").display().to_string();
+            put(cluster.addr(2), "early", EARLY).await;
+            cluster.members[0].ctl().ok(&["snapshot", "save", &backup]);
+            for _ in 0..50 {
+                put(cluster.addr(2), "late", &"v".repeat(5000)).await;
+            }
+            cluster.members.iter_mut().for_each(Server::kill);
+            let data = disk.path_from_outside();
+            let segment = &files::list(&data.join("member/log"))[0];
+            let mut bytes = files::read(segment);
+            let at = bytes.windows(EARLY.len()).position(|it| it == EARLY.as_bytes());
+            bytes[at.expect("the first segment has it")] ^= 1;
+            files::write(segment, bytes);
+            restore(&cluster, restored, &backup);
+            if restored == 3 {
+                let volume = std::mem::take(&mut cluster.members[2].launch.under);
+                start_all(&mut cluster).await;
+                put(cluster.addr(2), "restored", "").await;
+                cluster.members.iter_mut().for_each(Server::kill);
+                cluster.members[2].launch.under = volume;
+            }
+            cluster.members[2].launch.add_flags(&["--self-repair"]);
+            start_all(&mut cluster).await;
+            assert!(data.join("member.damaged-1").exists());
+            files::fill_disk(&data.join("filler"));
+            cluster.members[2].wait_for_log(line).await;
+            assert_eq!(data.join("member.damaged-1").exists(), line == kept);
+        });
+    }
+}
+
+async fn start_all(cluster: &mut Cluster) {
+    for member in &mut cluster.members {
+        member.respawn();
+    }
+    cluster.ready().await;
+}
+
+/// Restores so many members, which keep their ids.
+fn restore(cluster: &Cluster, count: usize, backup: &str) {
+    let entry = |it: &Server| format!("{}={}", it.launch.name, it.launch.peer_url());
+    let initial = Vec::from_iter(cluster.members.iter().map(entry)).join(",");
+    for member in &cluster.members[..count] {
+        // The directory stays, since a volume may be mounted on it.
+        for path in files::list(&member.data_dir()) {
+            if path.is_dir() { files::remove_dir_all(path) } else { files::remove_file(path) }
+        }
+        let (name, url) = (&member.launch.name, member.launch.peer_url());
+        member.utl().ok(&format!(
+            "snapshot restore {backup} --data-dir=data --name={name} --initial-cluster={initial} \
+             --initial-advertise-peer-urls={url}"
+        ));
+    }
 }
 
 #[test]

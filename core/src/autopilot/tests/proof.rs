@@ -143,6 +143,30 @@ fn a_copy_is_redundant_when_a_quorum_of_the_desired_size_has_all_of_it() {
 }
 
 #[test]
+fn a_copy_gives_way_only_to_a_state_that_has_its_writes() {
+    use QuarantineReason::{Damaged, Diverged, Evicted, Removed};
+    let members = [(NodeId(0xc), Member::default())].into();
+    let cluster =
+        Cluster { id: CLUSTER, members, removed: [NodeId(0xa)].into(), ..Cluster::default() };
+    for (reason, id, rejoined, last, gives_way) in [
+        (Damaged, CLUSTER, Some(0xa), 0, true),
+        (Damaged, CLUSTER, Some(0xc), 0, true),
+        (Damaged, CLUSTER, Some(0xb), 0, false),
+        (Damaged, CLUSTER, None, 0, false),
+        (Damaged, CLUSTER + 1, Some(0xa), 0, false),
+        (Removed, CLUSTER, None, 9, true),
+        (Removed, CLUSTER, None, 10, false),
+        (Evicted, CLUSTER, None, 9, false),
+        (Diverged, CLUSTER, None, 9, false),
+    ] {
+        let (rejoined, last) = (rejoined.map(NodeId), (Term(2), Index(last)));
+        let label = CopyLabel { reason, cluster: id, rejoined, last, ..CopyLabel::default() };
+        assert_eq!(label.gives_way(&cluster, Index(9)), gives_way, "{label:?}");
+        assert_eq!(CopyLabel::decode(&label.encode()), Some(label));
+    }
+}
+
+#[test]
 fn a_copy_comes_back_only_without_a_quorum() {
     let label = CopyLabel { cluster: CLUSTER, last: (Term(2), Index(60)), ..CopyLabel::default() };
     for (places, may_restore, is_best) in [

@@ -1,13 +1,15 @@
 //! The decisions of a member that [replaces its id](crate::startup::rejoin) by itself.
 
 use super::{INSTALLATION, StartMachine};
-use crate::autopilot::{Survey, share_request_ids};
+use crate::autopilot::{Survey, majority, share_request_ids};
+use crate::members::Cluster;
 use crate::startup::StartAction::{Ask, Fetch, Propose, Quarantine, Record};
 use crate::startup::StartPhase::Repairing;
 use crate::startup::rejoin::PeerList;
 use crate::startup::{
-    AskedPeer, Rejoin, StartRefusal, StartStage, StateSource, has_served, same_urls,
+    AskedPeer, DirContents, Rejoin, StartRefusal, StartStage, StateSource, has_served, same_urls,
 };
+use crate::storage::wal::LogOwner;
 use crate::types::NodeId;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -20,6 +22,30 @@ const OCCUPIED: &str = "another member has answered at this one's peer URL: stop
                         restart this member if it is to stay";
 
 impl StartMachine {
+    /// The owner of the damaged files, if the cluster that repairs them continues their history.
+    ///
+    /// Equal ids do not prove that: a restore keeps them. But a restored cluster lists no member as having served
+    /// before it has served there, and one that was forced lists only its survivor.
+    #[must_use]
+    pub fn known_owner(&self) -> Option<LogOwner> {
+        self.owner.filter(|_| self.is_owner_known)
+    }
+
+    /// All lists must agree, since some peers may have missed a restore. Once the owner is removed, the proof lasts
+    /// only while a quorum runs: without one, an operator may be making a new cluster.
+    pub(super) fn review_owner<'a>(&mut self, lists: impl Iterator<Item = &'a Cluster>) {
+        let (Some(LogOwner { cluster, id, .. }), lists) = (self.owner, Vec::from_iter(lists))
+        else {
+            return;
+        };
+        let agrees = |it: &&Cluster| {
+            it.id == cluster
+                && lists.len() >= majority(it.voters().count())
+                && it.members.get(&id).map_or(self.is_owner_known, has_served)
+        };
+        self.is_owner_known = !lists.is_empty() && lists.iter().all(agrees);
+    }
+
     pub(super) fn repair_from(&mut self, peers: &[AskedPeer]) {
         let lists = || peers.iter().filter_map(|(_, report)| report.as_ref()?.list.as_ref());
         let running = Vec::from_iter(peers.iter().filter_map(|(peer, report)| {
@@ -27,6 +53,7 @@ impl StartMachine {
             let is_peer = |urls: &[String]| urls.iter().any(|url| peer.peer_urls.contains(url));
             Some((*list.members.iter().find(|(_, it)| is_peer(&it.peer_urls))?.0, list))
         }));
+        self.review_owner(lists());
         let is_in_place = |(peer, report): &AskedPeer| {
             self.flags.initial.is_me(peer) && report.as_ref().is_some_and(|it| it.list.is_some())
         };
@@ -70,7 +97,12 @@ impl StartMachine {
             return self.propose(rejoin, &urls, lists);
         };
         let source = StateSource::Repair { id: rejoin.id, cluster: list.clone() };
-        self.plan.extend([Fetch(source), Quarantine(None)].into_iter().chain(INSTALLATION));
+        let reason = self
+            .defect
+            .as_ref()
+            .map(|(reason, _)| *reason)
+            .filter(|_| self.contents == DirContents::Member);
+        self.plan.extend([Fetch(source), Quarantine(reason)].into_iter().chain(INSTALLATION));
     }
 
     /// Takes a voter's place under a leader without the autopilot.

@@ -43,6 +43,15 @@ pub struct RollbackClaim {
     pub(crate) can_yield: bool,
 }
 
+impl RollbackClaim {
+    /// Includes other files that are deleted when room lacks, if there are any. Writes wait for those too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn or_yielding(self, can_yield: bool) -> RollbackClaim {
+        RollbackClaim { can_yield: self.can_yield || can_yield, ..self }
+    }
+}
+
 /// What the planner knows of the disk.
 #[derive(Debug, Default)]
 pub(super) struct SpaceLedger {

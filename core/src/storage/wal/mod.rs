@@ -50,7 +50,7 @@ mod tests;
 pub use cursor::{CommittedEntries, LogCursor, LogSource, LoggedEntry, Unreadable};
 pub use group_commit::GroupCommit;
 pub(crate) use record::{checksum, index, round_up, term, zeros};
-pub use recovery::{LogContents, held};
+pub use recovery::{LogContents, LogOwner, held};
 pub(crate) use recovery::{MISSING, RecoveredLog, replay};
 pub(crate) use salvage::salvage_log;
 

@@ -10,6 +10,46 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
+/// Whose a damaged log is, and how far it is known to be committed.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogOwner {
+    pub cluster: u64,
+    pub id: NodeId,
+    pub commit: Index,
+}
+
+impl LogOwner {
+    /// `None` unless all segments with an intact header name the same.
+    pub fn of_segments(segments: impl Iterator<Item = Bytes>) -> Option<LogOwner> {
+        let mut owners = segments.filter_map(|it| LogOwner::of_segment(&it));
+        let first = owners.next()?;
+        owners.try_fold(first, |all, it| {
+            let commit = all.commit.max(it.commit);
+            ((it.cluster, it.id) == (all.cluster, all.id)).then_some(LogOwner { commit, ..all })
+        })
+    }
+
+    /// Searches backwards, since intact batches may follow the damage.
+    fn of_segment(segment: &Bytes) -> Option<LogOwner> {
+        let header = SegmentHeader::decode(segment).ok()?;
+        let framing @ Framing { seed, block } = header.framing();
+        let hard = (0..segment.len()).step_by(block).rev().find_map(|at| {
+            let head = BatchHeader::decode(segment, at as u64, seed)?;
+            let (_, records, _) = decode_batch(segment, head.offset, head.chain, framing)?;
+            records.into_iter().rev().find_map(|it| match it {
+                LogRecord::Hard(hard) => Some(hard),
+                _ => None,
+            })
+        });
+        Some(LogOwner {
+            cluster: header.cluster,
+            id: header.node,
+            commit: hard.unwrap_or(header.hard).commit,
+        })
+    }
+}
+
 /// The error for a log whose older segments are missing.
 pub(crate) const MISSING: &str = "a segment of the log is missing";
 

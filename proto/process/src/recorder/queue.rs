@@ -32,7 +32,7 @@ pub(super) enum Item {
 pub(super) struct Queue {
     max: usize,
     waiting: Mutex<QueuedItems>,
-    /// `news` wakes the thread when there is work, `done` wakes those that wait for the thread.
+    /// The first wakes the thread, and the second those that wait for it.
     work_ready: Condvar,
     work_done: Condvar,
     wants_state: AtomicBool,
@@ -92,7 +92,7 @@ impl Queue {
     /// Appends inputs, unless they would have to be dropped.
     pub(super) fn push_inputs(&self, put: impl FnOnce(&mut Writer)) {
         let mut waiting = self.lock();
-        if waiting.thread_ended {
+        if waiting.thread_ended || waiting.closed {
             return;
         }
         if waiting.gap {
@@ -111,7 +111,7 @@ impl Queue {
         put(&mut state);
         let mut waiting = self.lock();
         self.wants_state.store(false, Ordering::Relaxed);
-        if waiting.thread_ended {
+        if waiting.thread_ended || waiting.closed {
             return;
         }
         let before = waiting.weight();

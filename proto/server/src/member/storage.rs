@@ -4,6 +4,7 @@ use super::config::Config;
 use keel_core::disk::{Damage, File, Lane};
 use keel_core::planner::{FileOptions, Recovered, Recovery, salvage};
 use keel_core::startup::StartStage;
+use keel_core::wal::LogOwner;
 use keel_core::{Index, NodeId, Planner};
 use keel_host::Failure;
 use keel_host::disk::{DiskFailure, damaged, damaged_at};
@@ -65,6 +66,14 @@ pub(super) fn read_files(
         recovery.finish().map_err(|damage| refusal(disk, dir, &damage))?;
     planner.set_free_space(disk.free_space().least());
     Ok((planner, recovered))
+}
+
+/// The owner of files that cannot be recovered.
+pub(super) fn owner_of_log(disk: &mut dyn Disk) -> Option<LogOwner> {
+    let segments =
+        disk.list().ok()?.into_iter().filter(|(file, _)| matches!(file, File::Segment(_)));
+    let contents: Result<Vec<_>, _> = segments.map(|(file, len)| disk.read(file, 0..len)).collect();
+    LogOwner::of_segments(contents.ok()?.into_iter())
 }
 
 /// Executes the plans of the log's lane, before the driver runs.

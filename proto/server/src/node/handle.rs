@@ -72,6 +72,8 @@ pub struct PublishedState {
     pub(crate) room_demand: tokio::sync::Semaphore,
     /// Whether writes need all the disk space that can be freed.
     pub(crate) lacks_room: AtomicBool,
+    /// Whether a quarantined copy would then be deleted.
+    pub(crate) has_spare_copy: AtomicBool,
     /// Which peers take extensions. The peer port writes it, since `PeerInput` cannot grow.
     extension_takers: Mutex<BTreeMap<NodeId, bool>>,
     /// The newest format of the archive that each peer reads. The peer port writes it, too.
@@ -99,6 +101,7 @@ impl PublishedState {
             health: PublishedHealth::default(),
             room_demand: tokio::sync::Semaphore::new(0),
             lacks_room: AtomicBool::new(false),
+            has_spare_copy: AtomicBool::new(false),
             extension_takers: Mutex::default(),
             archive_formats: Mutex::default(),
             tokens,
@@ -251,6 +254,10 @@ impl Handle {
 
     pub(crate) fn lacks_room(&self) -> bool {
         self.shared.lacks_room.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_has_spare_copy(&self, has_one: bool) {
+        self.shared.has_spare_copy.store(has_one, Ordering::Relaxed);
     }
 
     pub(crate) async fn until_room_is_demanded(&self) {

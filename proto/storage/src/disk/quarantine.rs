@@ -17,7 +17,7 @@ const DELETED: &str = "deleted-";
 /// It lies in `member`, and moves with it.
 const LABEL_FILE: &str = "keel.quarantine";
 
-/// Listings finish interrupted deletions, and come from the autopilot and from a member that lacks room.
+/// The autopilot and a member that lacks room may both be deleting a copy.
 static JOBS: Mutex<()> = Mutex::new(());
 
 #[derive(Clone, Debug)]

@@ -22,7 +22,7 @@ mod survey;
 pub(super) use addresses::PeerHost;
 pub(super) use client_gate::ClientGate;
 pub(super) use exchange::Exchange;
-pub(super) use quarantine::label_files;
+pub(super) use quarantine::{label_files, label_of, outcome};
 pub(super) use running::PilotEnd;
 
 use super::config::{AutopilotConfig, Config};

@@ -188,7 +188,7 @@ pub(in crate::member) fn label_files(disk: &dyn Directory, label: CopyLabel, log
     }
 }
 
-fn label_of(copy: &StoredCopy) -> CopyLabel {
+pub(in crate::member) fn label_of(copy: &StoredCopy) -> CopyLabel {
     copy.label.as_deref().and_then(CopyLabel::decode).unwrap_or_default()
 }
 
@@ -207,6 +207,6 @@ fn status(copy: &StoredCopy, survey: &Survey) -> CopyStatus {
     }
 }
 
-async fn outcome<T>(pending: Pending<T>) -> Result<T, String> {
+pub(in crate::member) async fn outcome<T>(pending: Pending<T>) -> Result<T, String> {
     pending.await.map_err(|_| "cannot start a thread")?.map_err(|failure| failure.to_string())
 }

@@ -166,6 +166,7 @@ impl<H: Host> MemberFiles<H> {
             return Vec::new();
         }
         let claim = self.rollback.as_ref().map(|it| it.machine.claim()).unwrap_or_default();
+        let claim = claim.or_yielding(node.holds_room() || publisher.has_spare_copy());
         let inputs = self.planner.review_space(now, self.disk.free_space(), &node.view(), claim);
         if self.planner.is_disk_short() {
             self.disk.reclaim();

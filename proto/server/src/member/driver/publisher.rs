@@ -61,6 +61,10 @@ impl StatePublisher {
         self.shared.lacks_room.store(lacks_room, std::sync::atomic::Ordering::Relaxed);
     }
 
+    pub(super) fn has_spare_copy(&self) -> bool {
+        self.shared.has_spare_copy.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     pub(super) fn demand_room(&self) {
         self.shared.room_demand.add_permits(1);
     }

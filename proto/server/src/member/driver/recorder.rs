@@ -32,11 +32,15 @@ pub trait InputRecorder {
     /// It ends, and not by a panic.
     fn end(&mut self, node: &Node);
 
-    /// Writes need room on the member's disk. Returns whether the recording was there, and has ended for them.
+    /// Whether the recording is on the member's disk, and has not yet given way.
     #[doc(hidden)]
-    fn give_way(&mut self) -> bool {
+    fn holds_room(&self) -> bool {
         false
     }
+
+    /// Writes need that room: the recording ends, and its deletion begins. It may be asked again meanwhile.
+    #[doc(hidden)]
+    fn give_way(&mut self) {}
 }
 
 /// Opens a recording if that is enabled. The number distinguishes the recordings of this process
@@ -82,7 +86,13 @@ impl RecordedNode {
 
     /// Ends a recording that takes room from writes.
     pub(super) fn demand_room(&mut self) {
-        self.recorder.take_if(|recorder| recorder.give_way());
+        if let Some(recorder) = &mut self.recorder {
+            recorder.give_way();
+        }
+    }
+
+    pub(super) fn holds_room(&self) -> bool {
+        self.recorder.as_ref().is_some_and(|it| it.holds_room())
     }
 
     /// [`Node::step`].

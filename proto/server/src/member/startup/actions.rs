@@ -7,12 +7,13 @@ pub use read::InitialState;
 
 use super::failure::AttemptError;
 use super::{join, peer_reports, rejoin, repair};
-use crate::member::autopilot::{PeerHost, Pilot, label_files};
+use crate::member::autopilot::{PeerHost, Pilot, label_files, label_of, outcome};
 use crate::member::config::{AutopilotConfig, Config, InitialMembership};
 use crate::member::links::member_list;
 use crate::member::listen::peers::EarlyPorts;
+use crate::member::monitor::holders;
 use crate::member::rollback::{self, PendingImport, Reading, RollbackRunner, has_etcd_files};
-use crate::member::storage::record;
+use crate::member::storage::{owner_of_log, record};
 use futures_util::future::LocalBoxFuture;
 use keel_core::autopilot::{
     CopyLabel, Descent, MemberStage, QuarantineReason, empty_state, first_state, revision_bump,
@@ -23,10 +24,11 @@ use keel_core::disk_budget::{Demand, DiskBudget, SpacePriority};
 use keel_core::members::Cluster;
 use keel_core::planner::FileOptions;
 use keel_core::startup::{
-    DirContents, LogState, StartAction, StartEvent, StartFlags, StartMachine, StartPhase,
-    StartStage, StateSource,
+    DirContents, FileDamage, LogState, StartAction, StartEvent, StartFlags, StartMachine,
+    StartPhase, StartStage, StateSource,
 };
 use keel_core::state::Checkpoint;
+use keel_core::wal::LogOwner;
 use keel_core::{Instant, NodeId, Planner, Term, Write};
 use keel_host::storage::{Storage, install};
 use keel_host::{Failure, Host, Logger, Time};
@@ -124,6 +126,8 @@ struct Kept {
     label: CopyLabel,
     /// Whether they have come from the quarantine.
     is_copy: bool,
+    /// [`StartMachine::known_owner`].
+    known_owner: Option<LogOwner>,
     quarantine: String,
     logged_wait: String,
 }
@@ -148,9 +152,12 @@ impl Starter<'_> {
         loop {
             let (phase, action) = machine.step(std::mem::replace(&mut event, StartEvent::Done));
             self.disk.before_transition((phase, action.name()))?;
+            self.kept.known_owner = machine.known_owner();
             match action {
                 StartAction::Inspect => event = self.inspect().await?,
-                StartAction::Read => event = self.read().await.or_else(damage)?,
+                StartAction::Read => {
+                    event = self.read().await.or_else(|it| self.damage_with_owner(it))?
+                }
                 StartAction::Import => event = self.import().await.or_else(damage)?,
                 StartAction::Ask => {
                     event = self.ask(phase, began).await;
@@ -169,7 +176,7 @@ impl Starter<'_> {
                     self.pilot.iter().for_each(|pilot| pilot.withdraw(is_withdrawn))
                 }
                 StartAction::Fetch(source) => match self.fetch(source).await {
-                    Ok(fetched) => event = self.keep_if_it_fits(phase, fetched)?,
+                    Ok(fetched) => event = self.keep_if_it_fits(phase, fetched).await?,
                     Err(AttemptError::Transient(why)) => event = StartEvent::Failed(why),
                     Err(AttemptError::Permanent(failure)) => return Err(failure),
                 },
@@ -262,6 +269,15 @@ impl Starter<'_> {
         Ok(StartEvent::Intact(self.kept.member.insert(member).summary()))
     }
 
+    /// Files that could be read differ from the peers', and files that do not belong together have no single owner.
+    fn damage_with_owner(&mut self, failure: Failure) -> Result<StartEvent, Failure> {
+        let damage = failure.into_damage()?;
+        let is_unreadable =
+            damage.advises_repair && self.kept.label.cluster == 0 && self.disk.check().is_ok();
+        let owner = is_unreadable.then(|| owner_of_log(self.disk)).flatten();
+        Ok(StartEvent::Damaged(FileDamage { owner, ..damage }))
+    }
+
     async fn import(&mut self) -> Result<StartEvent, Failure> {
         let import = self.kept.import.take().expect("a read has asked for it");
         import.run(self.disk, self.config, self.logger).await.map(|()| StartEvent::Done)
@@ -303,6 +319,7 @@ impl Starter<'_> {
             self.kept.member.take().filter(|_| matches!(source, StateSource::Recover { .. }));
         self.kept.is_from_peer =
             matches!(source, StateSource::Join { .. } | StateSource::Repair { .. });
+        self.make_room_for_repair().await;
         let (id, cluster, members, state) = match source {
             StateSource::Join { id, cluster, peer, url } => {
                 self.show(format!("joining, with the state of {url}"));
@@ -353,17 +370,22 @@ impl Starter<'_> {
     }
 
     /// Otherwise each start would quarantine another incomplete state.
-    fn keep_if_it_fits(
+    async fn keep_if_it_fits(
         &mut self,
         phase: StartPhase,
         fetched: (NodeId, FirstState),
     ) -> Result<StartEvent, Failure> {
         let (_, (_, state)) = &fetched;
         let demand = Demand::state(state.kv.usage().in_use.cast_unsigned());
-        let budget = DiskBudget::new(&self.config.files, self.disk.free_space());
-        let Err(shortfall) = budget.admit(SpacePriority::Data, demand) else {
-            self.kept.fetched = Some(fetched);
-            return Ok(StartEvent::Done);
+        let shortfall = loop {
+            let budget = DiskBudget::new(&self.config.files, self.disk.free_space());
+            let Err(shortfall) = budget.admit(SpacePriority::Data, demand) else {
+                self.kept.fetched = Some(fetched);
+                return Ok(StartEvent::Done);
+            };
+            if !self.release_copy(&state.cluster).await {
+                break shortfall;
+            }
         };
         let at = self.config.data_dir.display();
         // The free space would mislead: it grows when the fetched copy is dropped.
@@ -380,7 +402,29 @@ impl Starter<'_> {
         }
     }
 
+    /// A download needs room before its size is known. So the copy of the last repair goes if twice the member's files
+    /// would not fit. The cluster knows the id of that repair, since the damaged files have it.
+    async fn make_room_for_repair(&mut self) -> Option<()> {
+        let (LogOwner { cluster, id, .. }, quarantine) =
+            (self.kept.known_owner?, self.disk.quarantine()?);
+        let newest = outcome(quarantine.list()).await.ok()?.pop()?;
+        let in_place: u64 = self.disk.list().ok()?.iter().map(|(_, len)| len).sum();
+        let budget = DiskBudget::new(&self.config.files, self.disk.free_space());
+        budget.admit(SpacePriority::Data, Demand::state(2 * in_place.max(newest.bytes))).err()?;
+        let gives_way = |label: &CopyLabel| (label.cluster, label.rejoined) == (cluster, Some(id));
+        holders::delete_copy(&*quarantine, gives_way, self.logger).await.then_some(())
+    }
+
+    /// Deletes what an earlier repair has left, if there is such a copy.
+    async fn release_copy(&self, cluster: &Cluster) -> bool {
+        let Some(quarantine) = self.disk.quarantine() else { return false };
+        let gives_way = |label: &CopyLabel| label.is_repaired_in(cluster);
+        holders::delete_copy(&*quarantine, gives_way, self.logger).await
+    }
+
     async fn install(&mut self, phase: StartPhase) -> Result<(), Failure> {
+        // If this fails, the copy is merely never deleted.
+        self.label_as_repaired().await;
         let (node, (write, state)) = self.kept.fetched.take().expect("a state was fetched");
         let aside = self.kept.quarantine.as_str();
         let mut fields = vec![("index", state.index.0.into())];
@@ -392,10 +436,23 @@ impl Starter<'_> {
         if let Some(minor) = rollback {
             rollback::inherit(self.disk, minor)?;
         }
+        if let Some(pilot) = self.pilot.as_ref().filter(|_| self.kept.known_owner.is_some()) {
+            pilot.load_copies(self.disk).await;
+        }
         if self.kept.is_from_peer {
             self.logger.info("fetched the state from the other members", &fields);
         }
         Ok(())
+    }
+
+    /// Notes in the newest copy that the fetched state continues its history.
+    async fn label_as_repaired(&self) -> Option<()> {
+        let is_repair = self.kept.is_from_peer && !self.kept.quarantine.is_empty();
+        let owner = self.kept.known_owner.filter(|_| is_repair)?;
+        let (quarantine, (id, (_, state))) = (self.disk.quarantine()?, self.kept.fetched.as_ref()?);
+        let copy = outcome(quarantine.list()).await.ok()?.pop()?;
+        let label = label_of(&copy).after_repair(owner, *id, state.index)?;
+        outcome(quarantine.relabel(copy.number, label.encode())).await.ok()
     }
 
     async fn quarantine(&mut self, reason: Option<QuarantineReason>) -> Result<(), Failure> {

@@ -168,7 +168,9 @@ impl Engine {
         let scrubber = Scrubber::new(logger, &metrics);
         if let Some(quarantine) = disk.quarantine() {
             let time = host.runtime.time().clone();
-            host.runtime.spawn(holders::name_copies(
+            // A start on a tight disk must not refuse writes before the copies are listed.
+            handle.set_has_spare_copy(true);
+            host.runtime.spawn(holders::release_copies(
                 quarantine,
                 handle.clone(),
                 time,
