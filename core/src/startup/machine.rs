@@ -28,6 +28,7 @@ use crate::types::{NodeId, Term};
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
 /// For how many seconds after its stop a member may begin a recovery. Later the majority may have been back, and
 /// be silent only now.
@@ -93,9 +94,10 @@ pub struct StartMachine {
     proposed: Option<RejoinProposal>,
     /// Why the files wait for a replacement.
     defect: Option<(QuarantineReason, String)>,
-    /// That of damaged files, and whether the cluster is [known](StartMachine::known_owner) to have its writes.
+    /// That of damaged files.
     owner: Option<LogOwner>,
-    is_owner_known: bool,
+    /// The other voters, while their cluster is [known](StartMachine::known_owner) to have that owner's writes.
+    owners_peers: Option<Vec<NodeId>>,
     member: FoundMember,
     voted_until: Term,
     /// The peers' agreement to bootstrap, while the archive is checked.
@@ -130,7 +132,7 @@ impl StartMachine {
             proposed: None,
             defect: None,
             owner: None,
-            is_owner_known: false,
+            owners_peers: None,
             member: FoundMember::default(),
             voted_until: Term::default(),
             agreement: None,

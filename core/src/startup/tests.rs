@@ -239,6 +239,7 @@ fn a_cluster_knows_damaged_files_only_if_their_member_has_served_in_it() {
         repair    | {begin}, ask(served1 served1), record, propose, ask(led led), propose(unknown)
         repair    | {begin}, ask(served1 served1), record, propose, ask(served1 silent), wait,
                     ask(removed1 removed1), propose(unknown)
+        repair    | {begin}, ask(served1 served1), record, propose, ask(removed1+without3 silent), wait(unknown)
         repair    | {begin}, ask(led led), record, propose(unknown)
         repair    | {begin}, ask(led+served1 silent), wait, ask(led led), record, propose(unknown)
         repair    | {begin}, ask(led+served1 led), record, propose(unknown)

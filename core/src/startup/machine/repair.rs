@@ -28,11 +28,12 @@ impl StartMachine {
     /// before it has served there, and one that was forced lists only its survivor.
     #[must_use]
     pub fn known_owner(&self) -> Option<LogOwner> {
-        self.owner.filter(|_| self.is_owner_known)
+        self.owner.filter(|_| self.owners_peers.is_some())
     }
 
     /// All lists must agree, since some peers may have missed a restore. Once the owner is removed, the proof lasts
-    /// only while a quorum runs: without one, an operator may be making a new cluster.
+    /// only while a quorum runs: without one, an operator may be making a new cluster. A paused member misses that
+    /// time, but sees that a forced cluster has lost voters.
     pub(super) fn review_owner<'a>(&mut self, lists: impl Iterator<Item = &'a Cluster>) {
         let (Some(LogOwner { cluster, id, .. }), lists) = (self.owner, Vec::from_iter(lists))
         else {
@@ -41,9 +42,14 @@ impl StartMachine {
         let agrees = |it: &&Cluster| {
             it.id == cluster
                 && lists.len() >= majority(it.voters().count())
-                && it.members.get(&id).map_or(self.is_owner_known, has_served)
+                && it.members.get(&id).map_or(self.owners_peers.is_some(), has_served)
+                && self.owners_peers.iter().flatten().all(|peer| it.members.contains_key(peer))
         };
-        self.is_owner_known = !lists.is_empty() && lists.iter().all(agrees);
+        let agreed = lists.first().filter(|_| lists.iter().all(agrees));
+        let peers_in =
+            |it: &Cluster| it.voters().map(|(peer, _)| peer).filter(|it| *it != id).collect();
+        self.owners_peers =
+            agreed.map(|it| self.owners_peers.take().unwrap_or_else(|| peers_in(it)));
     }
 
     pub(super) fn repair_from(&mut self, peers: &[AskedPeer]) {
