@@ -143,11 +143,7 @@ fn damaged_files_give_way_to_writes_unless_the_cluster_was_restored() {
             }
             cluster.members.iter_mut().for_each(Server::kill);
             let data = disk.path_from_outside();
-            let segment = &files::list(&data.join("member/log"))[0];
-            let mut bytes = files::read(segment);
-            let at = bytes.windows(EARLY.len()).position(|it| it == EARLY.as_bytes());
-            bytes[at.expect("the first segment has it")] ^= 1;
-            files::write(segment, bytes);
+            damage_value(&data, EARLY);
             restore(&cluster, restored, &backup);
             if restored == 3 {
                 let volume = std::mem::take(&mut cluster.members[2].launch.under);
@@ -164,6 +160,47 @@ fn damaged_files_give_way_to_writes_unless_the_cluster_was_restored() {
             assert_eq!(data.join("member.damaged-1").exists(), line == kept);
         });
     }
+}
+
+#[test]
+fn damaged_files_give_way_to_the_next_repair_on_a_full_disk() {
+    const EARLY: &str = "the first write";
+    let dir = temp_dir();
+    let mut plan = Cluster::plan(dir.path(), &vec![ours(); 3], &["--self-repair"]);
+    let disk = small_disk(&plan[2].data_dir(), 400 << 20);
+    plan[2].under = disk.enter();
+    block_on(async {
+        let mut cluster = Cluster::launch(dir.path(), plan).await;
+        put(cluster.addr(2), "early", EARLY).await;
+        for _ in 0..50 {
+            put(cluster.addr(2), "late", &"v".repeat(5000)).await;
+        }
+        let data = disk.path_from_outside();
+        cluster.members[2].kill();
+        damage_value(&data, EARLY);
+        cluster.members[2].respawn();
+        cluster.ready().await;
+
+        // The files of so small a store would not free the reserve.
+        let padding = data.join("member.damaged-1/padding");
+        files::write(&padding, vec![1; 64 << 20]);
+        cluster.members[2].kill();
+        files::list(&data.join("member/log")).into_iter().for_each(files::remove_file);
+        files::fill_disk(&data.join("filler"));
+        cluster.members[2].respawn();
+        cluster.ready().await;
+        put_despite(DURING_ELECTION, cluster.addr(2), "repaired", "").await;
+        assert!(!padding.exists());
+    });
+}
+
+/// Flips a bit of a value in the first segment of the log.
+fn damage_value(data_dir: &Path, value: &str) {
+    let segment = &files::list(&data_dir.join("member/log"))[0];
+    let mut bytes = files::read(segment);
+    let at = bytes.windows(value.len()).position(|it| it == value.as_bytes());
+    bytes[at.expect("the first segment has it")] ^= 1;
+    files::write(segment, bytes);
 }
 
 async fn start_all(cluster: &mut Cluster) {

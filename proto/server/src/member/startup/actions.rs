@@ -2,6 +2,7 @@
 
 mod read;
 mod refusal;
+mod room;
 
 pub use read::InitialState;
 
@@ -11,7 +12,6 @@ use crate::member::autopilot::{PeerHost, Pilot, label_files, label_of, outcome};
 use crate::member::config::{AutopilotConfig, Config, InitialMembership};
 use crate::member::links::member_list;
 use crate::member::listen::peers::EarlyPorts;
-use crate::member::monitor::holders;
 use crate::member::rollback::{self, PendingImport, Reading, RollbackRunner, has_etcd_files};
 use crate::member::storage::{owner_of_log, record};
 use futures_util::future::LocalBoxFuture;
@@ -20,7 +20,6 @@ use keel_core::autopilot::{
     successor,
 };
 use keel_core::disk::File;
-use keel_core::disk_budget::{Demand, DiskBudget, SpacePriority};
 use keel_core::members::Cluster;
 use keel_core::planner::FileOptions;
 use keel_core::startup::{
@@ -161,6 +160,9 @@ impl Starter<'_> {
                 StartAction::Import => event = self.import().await.or_else(damage)?,
                 StartAction::Ask => {
                     event = self.ask(phase, began).await;
+                    if matches!(phase, StartPhase::Repairing | StartPhase::Vacant) {
+                        self.make_room_for_repair(&event).await;
+                    }
                     if let Some(pilot) = &self.pilot {
                         pilot.pass_requests_to(machine);
                     }
@@ -319,7 +321,6 @@ impl Starter<'_> {
             self.kept.member.take().filter(|_| matches!(source, StateSource::Recover { .. }));
         self.kept.is_from_peer =
             matches!(source, StateSource::Join { .. } | StateSource::Repair { .. });
-        self.make_room_for_repair().await;
         let (id, cluster, members, state) = match source {
             StateSource::Join { id, cluster, peer, url } => {
                 self.show(format!("joining, with the state of {url}"));
@@ -367,59 +368,6 @@ impl Starter<'_> {
         ];
         self.logger.info("bootstrapping a cluster", &fields);
         Ok((id, first_state(&state, cluster, members)))
-    }
-
-    /// Otherwise each start would quarantine another incomplete state.
-    async fn keep_if_it_fits(
-        &mut self,
-        phase: StartPhase,
-        fetched: (NodeId, FirstState),
-    ) -> Result<StartEvent, Failure> {
-        let (_, (_, state)) = &fetched;
-        let demand = Demand::state(state.kv.usage().in_use.cast_unsigned());
-        let shortfall = loop {
-            let budget = DiskBudget::new(&self.config.files, self.disk.free_space());
-            let Err(shortfall) = budget.admit(SpacePriority::Data, demand) else {
-                self.kept.fetched = Some(fetched);
-                return Ok(StartEvent::Done);
-            };
-            if !self.release_copy(&state.cluster).await {
-                break shortfall;
-            }
-        };
-        let at = self.config.data_dir.display();
-        // The free space would mislead: it grows when the fetched copy is dropped.
-        let missing = (shortfall.needed - shortfall.free).div_ceil(1 << 20);
-        let why = format!(
-            "{at}: cannot write the member's new state: free another {missing} MiB of disk space, for example by moving any member.damaged-N to another disk"
-        );
-        match phase {
-            // Only a process that runs can delete its copies for the operator.
-            StartPhase::Vacant => {
-                Ok(StartEvent::Failed(format!("{why}; see `etcdctl autopilot quarantine list`")))
-            }
-            _ => Err(Failure::new(why)),
-        }
-    }
-
-    /// A download needs room before its size is known. So the copy of the last repair goes if twice the member's files
-    /// would not fit. The cluster knows the id of that repair, since the damaged files have it.
-    async fn make_room_for_repair(&mut self) -> Option<()> {
-        let (LogOwner { cluster, id, .. }, quarantine) =
-            (self.kept.known_owner?, self.disk.quarantine()?);
-        let newest = outcome(quarantine.list()).await.ok()?.pop()?;
-        let in_place: u64 = self.disk.list().ok()?.iter().map(|(_, len)| len).sum();
-        let budget = DiskBudget::new(&self.config.files, self.disk.free_space());
-        budget.admit(SpacePriority::Data, Demand::state(2 * in_place.max(newest.bytes))).err()?;
-        let gives_way = |label: &CopyLabel| (label.cluster, label.rejoined) == (cluster, Some(id));
-        holders::delete_copy(&*quarantine, gives_way, self.logger).await.then_some(())
-    }
-
-    /// Deletes what an earlier repair has left, if there is such a copy.
-    async fn release_copy(&self, cluster: &Cluster) -> bool {
-        let Some(quarantine) = self.disk.quarantine() else { return false };
-        let gives_way = |label: &CopyLabel| label.is_repaired_in(cluster);
-        holders::delete_copy(&*quarantine, gives_way, self.logger).await
     }
 
     async fn install(&mut self, phase: StartPhase) -> Result<(), Failure> {
