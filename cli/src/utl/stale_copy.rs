@@ -2,10 +2,9 @@
 
 use super::source::data_dir_of;
 use keel_host::Logger;
-use keel_host::reader::OWN_TRANSACTION;
 use keel_storage::EtcdDir;
 use keel_tools::exit::ExitError;
-use keel_wire::files::bbolt::{Backend, Db};
+use keel_wire::files::bbolt::Backend;
 use std::path::Path;
 
 /// What the log beside a database has after it.
@@ -51,12 +50,12 @@ pub(super) fn check_restore(
     match Staleness::of(path, database) {
         Some(Staleness { is_certain: true, advice, .. }) => return Err(ExitError::new(advice)),
         Some(staleness) => staleness.warn(logger),
-        None if Db::open(database).is_ok_and(|db| db.transaction() == OWN_TRANSACTION) => logger.warn(
-            "the database may be stale: a copy of member/snap/db lacks the last writes unless keel had \
-             stopped cleanly; `etcdutl snapshot salvage` reads the whole data directory",
+        // Even a file that etcd has written may be a member's, which keeps it until the first renewal.
+        None => logger.warn(
+            "the database may be stale: a copy of member/snap/db can lack the last writes unless its \
+             server had stopped cleanly; `etcdutl snapshot salvage` reads the whole data directory",
             &[("path", path.display().to_string().into())],
         ),
-        None => {}
     }
     Ok(())
 }

@@ -202,6 +202,16 @@ fn the_log_of_another_member_is_not_imported() {
 }
 
 #[test]
+fn a_copy_from_before_the_first_renewal_is_restored_with_a_warning() {
+    with_dir(async |dir| {
+        killed_member(dir).await;
+        fs::copy(dir.join(DATABASE), dir.join("copy.db")).expect("the file can be copied");
+        let output = etcdutl(dir).run("snapshot restore copy.db --skip-hash-check");
+        output.says(0, "the database may be stale");
+    });
+}
+
+#[test]
 fn a_stale_database_is_not_restored_and_a_suspended_rollback_is_migrated() {
     with_dir(async |dir| {
         killed_member(dir).await;

@@ -26,7 +26,13 @@ pub(super) fn compared(stderr: &str) -> Vec<String> {
 }
 
 /// Lines that only one of the tools prints, or that differ.
-const OWN: [&str; 4] = ["Trimming", "resolved URL", "the snapshot is damaged", "retrying WAL"];
+const OWN: [&str; 5] = [
+    "Trimming",
+    "resolved URL",
+    "the snapshot is damaged",
+    "retrying WAL",
+    "the database may be stale",
+];
 
 /// The fields that are compared.
 const FIELDS: [&str; 9] = [
