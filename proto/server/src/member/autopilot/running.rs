@@ -1,6 +1,7 @@
 //! The autopilot of a member that runs: it watches the others, and as the leader changes the membership.
 
 use super::exchange::ReportSource;
+use super::survey::Surveyor;
 use super::{Exchange, Pilot, label_files};
 use crate::Handle;
 use crate::member::storage::record;
@@ -16,6 +17,7 @@ use keel_core::{Index, NodeId, Order, Refusal, Term};
 use keel_host::storage::Storage;
 use keel_host::{Failure, Host, Logger, Stop, Time};
 use keel_wire::messages::{convert, members, refusal};
+use std::convert::Infallible;
 use std::rc::Rc;
 
 /// What is left to do for the autopilot when its member has stopped.
@@ -184,10 +186,21 @@ impl Pilot {
             biased;
             outcome = change => outcome,
             () = self.until_deposed(handle) => return,
+            never = self.keep_claim(committed) => match never {},
         };
         if let Err(why) = outcome {
             let why = refusal::status(why);
             self.show(survey, committed, format!("{activity}: not yet ({})", why.message()));
+        }
+    }
+
+    /// Goes on calling the peers, who would otherwise let a copy of this machine take its URL and its id.
+    async fn keep_claim(&self, committed: Option<&DesiredMembership>) -> Infallible {
+        // The step may end in the middle of a survey, which would close the connections of the usual one.
+        let mut surveyor = Surveyor::new(self.exchange());
+        loop {
+            self.pause().await;
+            surveyor.ask_all(committed).await;
         }
     }
 
