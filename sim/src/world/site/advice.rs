@@ -23,10 +23,11 @@ enum Remedy {
     OptIn,
     EmptyNamed,
     Restart,
+    RestartTwin,
 }
 
 /// The words for each, in the order in which they are tried.
-const REMEDIES: [(Remedy, &[&str]); 11] = [
+const REMEDIES: [(Remedy, &[&str]); 12] = [
     (Remedy::StopTwin, &["stop the unwanted machine"]),
     (Remedy::EmptyCopy, &["if it is a copy, empty", "if they are copies"]),
     (Remedy::EmptyStray, &["start them on empty data directories"]),
@@ -47,6 +48,7 @@ const REMEDIES: [(Remedy, &[&str]); 11] = [
     (Remedy::OptIn, &["--autopilot-found-alone"]),
     (Remedy::EmptyNamed, &["without its data directory", "copy of another one: empty it"]),
     (Remedy::Restart, &["restart this", "restart the members that are left"]),
+    (Remedy::RestartTwin, &["restart the second"]),
 ];
 
 impl Site<'_> {
@@ -104,6 +106,7 @@ impl Site<'_> {
             Remedy::Restart => (waits
                 && self.now().since(self.records.booted[at]) > self.election() * 20)
                 .then(|| self.boot(at)),
+            Remedy::RestartTwin => self.restart_twin(at, details),
         }
     }
 
@@ -137,6 +140,19 @@ impl Site<'_> {
         self.layout.machines[twins[0]].is_deployed = false;
         self.point_name(self.layout.machines[twins[1]].host, twins[1]);
         Some(())
+    }
+
+    /// The second of two such machines goes on waiting when the first has been stopped.
+    fn restart_twin(&mut self, at: usize, DetailedPage { page, .. }: &DetailedPage) -> Option<()> {
+        let is_claimant = page.activity.contains(&format!("claim {},", self.url_of(at)));
+        (is_claimant && self.status(at).is_none()).then(|| {
+            let has_first_served = !self.records.is_current(&self.records.volumes[at]);
+            if has_first_served {
+                self.carry_out(&Action::WipeDisk(machine(at)));
+            }
+            self.carry_out(&Action::Kill(machine(at)));
+            self.carry_out(&Action::Start(machine(at)));
+        })
     }
 
     /// Whether a machine has a member's files at another place, although the member has not moved there.
