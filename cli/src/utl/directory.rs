@@ -101,6 +101,19 @@ impl MemberData {
         self.damage.iter().for_each(|damage| warn_of_damage(logger, damage));
         self
     }
+
+    /// Drops the pending entries, with a warning. The log records a commit only with its next write, so after a kill
+    /// they can include acknowledged writes.
+    pub(super) fn into_state(self, logger: &Logger) -> Arc<Checkpoint> {
+        if let Some(first) = self.pending.iter().find(|entry| !entry.bytes.is_empty()) {
+            logger.warn(
+                "leaving out the last entries, which may be acknowledged writes: the log does not say that \
+                 they are committed; keep the directory, and list them with `etcdutl inspect log`",
+                &[("from", first.index.0.into())],
+            );
+        }
+        self.reported(logger).state
+    }
 }
 
 pub(super) fn warn_of_damage(logger: &Logger, damage: &str) {

@@ -191,7 +191,7 @@ impl Source {
                 copied(&database_file::open(&etcds.database_path(), common.patience)?.0)
             }
             Source::Keel(stopped) => {
-                let state = MemberData::read(stopped)?.reported(&common.logger).state;
+                let state = MemberData::read(stopped)?.into_state(&common.logger);
                 Ok((contents(&state)?.into_buckets(), None))
             }
         }
@@ -204,7 +204,7 @@ impl Source {
             Source::Keel(stopped) => MemberData::read(stopped)?,
             Source::Etcd(etcds) => MemberData::import(etcds.copy()?)?,
         };
-        Ok(data.reported(&common.logger).state)
+        Ok(data.into_state(&common.logger))
     }
 }
 

@@ -9,7 +9,7 @@ use keel_testing::disks::small_disk;
 use keel_testing::files::temp_dir;
 use keel_testing::history::History;
 use keel_testing::wait::until;
-use keel_testing::{block_on, large_state, ours};
+use keel_testing::{assert_contains, block_on, large_state, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 
 const CLIENTS: usize = 8;
@@ -41,6 +41,20 @@ fn a_leader_that_dies_is_known_to_be_gone() {
         put_despite(DURING_ELECTION, &addr, "k", "v").await;
         cluster.members.remove(dead);
         cluster.wait_for_log("the leader's process is gone").await;
+    });
+}
+
+/// With two members, each has every acknowledged write in its log.
+#[test]
+fn the_tools_do_not_hide_the_last_write_of_a_killed_member() {
+    with_cluster(2, &[], async |cluster| {
+        put_despite(DURING_ELECTION, cluster.addr(0), "last", "acknowledged-value").await;
+        let member = &mut cluster.members[0];
+        member.kill();
+        let history = member.utl().run("inspect history data last").printed();
+        let is_warned = history.contains("may be acknowledged writes");
+        assert!(is_warned || history.contains("acknowledged-value"), "{history}");
+        assert_contains(&member.utl().ok("inspect log data"), "acknowledged-value");
     });
 }
 
