@@ -468,7 +468,11 @@ impl StartMachine {
     }
 
     fn on_copied(&mut self, what: &str, peer: &str) {
-        let why = format!("its data directory {what}, as {peer} shows");
+        // Only the operator knows whether a silent peer's data is gone.
+        let why = format!(
+            "its data directory {what}, as {peer} shows; only if no other member has data left, restart it to \
+             use these files"
+        );
         self.warn("this member cannot use its files", "error", &why);
         self.defect = Some((QuarantineReason::Copied, why));
         self.enter(Repairing, [Announce(Some(MemberStage::Damaged)), Ask]);

@@ -24,10 +24,12 @@ enum Remedy {
     EmptyNamed,
     Restart,
     RestartTwin,
+    RestartCopy,
+    DeclareMove,
 }
 
 /// The words for each, in the order in which they are tried.
-const REMEDIES: [(Remedy, &[&str]); 12] = [
+const REMEDIES: [(Remedy, &[&str]); 14] = [
     (Remedy::StopTwin, &["stop the unwanted machine"]),
     (Remedy::EmptyCopy, &["if it is a copy, empty", "if they are copies"]),
     (Remedy::EmptyStray, &["start them on empty data directories"]),
@@ -49,6 +51,8 @@ const REMEDIES: [(Remedy, &[&str]); 12] = [
     (Remedy::EmptyNamed, &["without its data directory", "copy of another one: empty it"]),
     (Remedy::Restart, &["restart this", "restart the members that are left"]),
     (Remedy::RestartTwin, &["restart the second"]),
+    (Remedy::RestartCopy, &["restart it to use these files"]),
+    (Remedy::DeclareMove, &["put that URL into --autopilot-peers"]),
 ];
 
 impl Site<'_> {
@@ -84,6 +88,7 @@ impl Site<'_> {
         let waits = self.status(at).is_none();
         match remedy {
             Remedy::StopTwin => self.stop_twin(),
+            Remedy::EmptyCopy if self.has_last_data(at) => None,
             Remedy::EmptyCopy => {
                 self.empty(|site, it| it == at && waits && site.is_needless_copy(it))
             }
@@ -107,6 +112,8 @@ impl Site<'_> {
                 && self.now().since(self.records.booted[at]) > self.election() * 20)
                 .then(|| self.boot(at)),
             Remedy::RestartTwin => self.restart_twin(at, details),
+            Remedy::RestartCopy => self.has_last_data(at).then(|| self.boot(at)),
+            Remedy::DeclareMove => self.declare_move(at),
         }
     }
 
@@ -153,6 +160,29 @@ impl Site<'_> {
             self.carry_out(&Action::Kill(machine(at)));
             self.carry_out(&Action::Start(machine(at)));
         })
+    }
+
+    /// A machine that has the volume of a dead one takes its place in all flags.
+    fn declare_move(&mut self, at: usize) -> Option<()> {
+        let (volumes, machines) = (&self.records.volumes, &self.layout.machines);
+        let off = self.layout.select(|it| it.is_ours() && !it.is_on);
+        let original = off.into_iter().find(|it| volumes[*it].id() == volumes[at].id())?;
+        let (from, to, peers) = (machines[original].host, machines[at].host, self.wanted_peers());
+        if peers.contains(to) || self.is_needless_copy(at) {
+            return None;
+        }
+        self.layout.machines[original].is_deployed = false;
+        self.layout.intended = Hosts::of(peers.iter().filter(|it| *it != from).chain([to]));
+        self.align_flags()
+    }
+
+    /// Whether no other machine has the files of a member. Even stale ones are then the best that is left.
+    fn has_last_data(&self, at: usize) -> bool {
+        let has_files = |it: &usize| {
+            let volume = &self.records.volumes[*it];
+            volume.member.is_some() && self.records.listed(volume).is_some()
+        };
+        self.layout.ours().into_iter().filter(has_files).eq([at])
     }
 
     /// Whether a machine has a member's files at another place, although the member has not moved there.
