@@ -290,6 +290,13 @@ impl Node {
         }
     }
 
+    /// The term and index of the last entry that was applied.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_applied(&self) -> (Term, Index) {
+        (self.state.term(), self.state.index())
+    }
+
     /// The term and index of the last entry in the log.
     #[must_use]
     pub fn last_entry(&self) -> (Term, Index) {

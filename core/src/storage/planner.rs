@@ -31,7 +31,7 @@ use super::wal::LogPlanner;
 use crate::command::{Command, Refusal};
 use crate::entry::Write;
 use crate::mvcc::{Chunk, DamagedChunk};
-use crate::types::{Index, Instant, Mark};
+use crate::types::{Index, Instant, Mark, Term};
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec;
@@ -137,6 +137,13 @@ impl Planner {
     /// its last write is no longer taken for an unfinished write.
     pub fn tick(&mut self, now: Instant) -> Option<Instant> {
         self.log.tick(now)
+    }
+
+    /// Takes the last entry that the member has applied, which the next seal records as committed. This is not for
+    /// rollback mode: there etcd's log records it, and the member's own log must never be ahead of that one.
+    #[doc(hidden)]
+    pub fn set_applied(&mut self, entry: (Term, Index)) {
+        self.log.set_applied(entry);
     }
 
     /// Seals the log without waiting until it was idle, after the last write of a process.

@@ -167,6 +167,31 @@ fn once_the_log_was_idle_damage_in_its_last_write_is_damage() {
     }
 }
 
+/// The seal falls on each place of a segment, and into the header of the next one.
+#[test]
+fn the_seal_commits_the_applied_entry_only_if_the_log_holds_it() {
+    for last in 2..=9 {
+        for (term, applied, commit, case) in [
+            (1, last, last, "the last entry"),
+            (1, last - 2, last - 1, "an entry before the stored commit index"),
+            (2, last, last - 1, "a snapshot of another history"),
+            (1, last + 1, last - 1, "a snapshot beyond the log"),
+        ] {
+            let mut world = World::new(options());
+            for _ in 0..last {
+                append(&mut world, 1, 1, 100);
+                world.settle();
+            }
+            world.runner.planner.set_applied((Term(term), Index(applied)));
+            world.runner.planner.seal();
+            world.settle();
+            world.crash(Keep::Old, &mut Dice::new(0));
+            let (_, found) = recover(&world.runner.disk, &world.options).expect("it is intact");
+            assert_eq!(found.hard.commit, Index(commit), "{case}, of {last} entries");
+        }
+    }
+}
+
 #[test]
 fn a_salvage_finds_the_past_and_loses_only_what_follows_the_damage() {
     let world = recorded();

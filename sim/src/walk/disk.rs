@@ -64,6 +64,7 @@ impl Disks {
         env: &mut Environment,
     ) -> bool {
         let mut completed = review_space(at, life, clock, members, env);
+        life.planner.set_applied(life.node.last_applied());
         life.planner.tick(clock);
         life.planner.set_time(date(env));
         // Time alone gives only the log something to do.

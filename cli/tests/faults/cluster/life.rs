@@ -48,13 +48,23 @@ fn a_leader_that_dies_is_known_to_be_gone() {
 #[test]
 fn the_tools_do_not_hide_the_last_write_of_a_killed_member() {
     with_cluster(2, &[], async |cluster| {
-        put_despite(DURING_ELECTION, cluster.addr(0), "last", "acknowledged-value").await;
-        let member = &mut cluster.members[0];
-        member.kill();
-        let history = member.utl().run("inspect history data last").printed();
-        let is_warned = history.contains("may be acknowledged writes");
-        assert!(is_warned || history.contains("acknowledged-value"), "{history}");
-        assert_contains(&member.utl().ok("inspect log data"), "acknowledged-value");
+        let mut attempt = 0;
+        // On a busy machine, the kill may come before the seal.
+        until("the state has the last write", async || {
+            attempt += 1;
+            let value = format!("acknowledged-{attempt}");
+            put_despite(DURING_ELECTION, cluster.addr(0), "last", &value).await;
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            let member = &mut cluster.members[0];
+            member.kill();
+            let history = member.utl().run("inspect history data last").printed();
+            let is_warned = history.contains("may be acknowledged writes");
+            assert!(is_warned || history.contains(&value), "{history}");
+            assert_contains(&member.utl().ok("inspect log data"), &value);
+            member.revive().await;
+            !is_warned
+        })
+        .await;
     });
 }
 

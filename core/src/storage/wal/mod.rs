@@ -198,6 +198,8 @@ pub(crate) struct LogPlanner {
     /// What an archive still needs.
     hold: LogHold,
     seal: Seal,
+    /// The last entry that the member has applied, for the seal.
+    applied: (Term, Index),
     /// Whether nothing was written after the last batch that was synced.
     ends_with_commit: bool,
     /// After a start: how the log can continue without a new file.
@@ -247,6 +249,7 @@ impl LogPlanner {
             time: 0,
             hold: LogHold::NONE,
             seal: Seal::Present,
+            applied: Default::default(),
             ends_with_commit: false,
             in_place: None,
             room: u64::MAX,
@@ -309,11 +312,15 @@ impl LogPlanner {
     /// is written before the log exists.
     pub(crate) fn store(&mut self, index: Index, term: Term) {
         self.needs_segment |= self.segments.is_empty();
-        let runs = self.terms.iter().rev();
-        let known = runs.copied().find(|&(first, _)| first <= index && index < self.next);
-        if known.is_some_and(|(_, known)| known != term) && !mutant!(StateKeepsOldLog) {
+        if self.term_at(index).is_some_and(|known| known != term) && !mutant!(StateKeepsOldLog) {
             self.replaced = Some(index);
         }
+    }
+
+    /// The term of an entry that is written or queued.
+    fn term_at(&self, index: Index) -> Option<Term> {
+        let run = self.terms.iter().rfind(|(first, _)| (*first..self.next).contains(&index));
+        run.map(|(_, term)| *term)
     }
 
     /// Queues a write. Its entries continue the log without a gap, or start right after a

@@ -2,13 +2,16 @@
 //!
 //! Recovery takes a bad batch for an unfinished write, unless something behind it proves that it was
 //! synced. Under load the next batch does that. If none comes, the proof is written for its own sake:
-//! a batch without records, or the header of the next segment if there is no room for one. Where a
+//! a batch without entries, or the header of the next segment if there is no room for one. Where a
 //! write that only advanced the commit index is the proof already, that is synced.
+//!
+//! Raft stores a commit index only with its next entries, so the seal also carries the newest one. Without it, tools
+//! that read a killed member's files would not know that its last writes were committed.
 
-use super::record::batch_bytes;
+use super::record::{LogRecord, batch_bytes};
 use super::{BatchInFlight, LogPlanner, OpenSegment};
 use crate::storage::disk::{DiskOp, File};
-use crate::types::Instant;
+use crate::types::{Index, Instant, Term};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -42,6 +45,10 @@ impl LogPlanner {
         (due > now).then_some(due)
     }
 
+    pub(crate) fn set_applied(&mut self, entry: (Term, Index)) {
+        self.applied = entry;
+    }
+
     /// Makes a missing seal due at once.
     pub(crate) fn seal(&mut self) {
         if self.seal != Seal::Present {
@@ -55,7 +62,8 @@ impl LogPlanner {
         let mut ops = Vec::new();
         let mut synced = tail.offset;
         if self.ends_with_commit {
-            synced += batch_bytes(0);
+            let commit = self.advance_commit();
+            synced += batch_bytes(commit.as_ref().map_or(0, LogRecord::bytes));
             if synced > tail.len {
                 self.needs_segment = true;
                 return self.poll();
@@ -63,11 +71,22 @@ impl LogPlanner {
             if mutant!(SealProvesNothing) {
                 self.tail = Some(OpenSegment { synced: 0, ..tail });
             }
-            ops.push(self.append_batch(&[], self.time));
+            ops.push(self.append_batch(commit.as_slice(), self.time));
         }
         ops.push(DiskOp::Sync { file: File::Segment(tail.number) });
         (self.seal, self.ends_with_commit) = (Seal::Present, false);
         self.flights.push_back(BatchInFlight { mark: None, synced, restated: false });
         Some(ops)
+    }
+
+    /// Commits the applied entry if the written log holds it. One that came with a snapshot may be of another history.
+    fn advance_commit(&mut self) -> Option<LogRecord> {
+        let (term, index) = self.applied;
+        let is_written = self.staged.is_empty() && self.term_at(index) == Some(term);
+        (is_written && index > self.hard.commit).then(|| {
+            self.hard.commit = index;
+            self.hard_written = self.hard;
+            LogRecord::Hard(self.hard)
+        })
     }
 }

@@ -224,9 +224,13 @@ impl<H: Host> MemberFiles<H> {
     pub(super) fn tick(
         &mut self,
         now: Instant,
+        node: &Node,
         phase: ShutdownPhase,
         notes: &mut Notes,
     ) -> Option<Instant> {
+        if !self.commits_in_etcd_log() {
+            self.planner.set_applied(node.last_applied());
+        }
         let seals = self.planner.tick(now);
         let gathers = self.submit_plans(phase, notes);
         let measures = self.planner.is_disk_short().then(|| self.planner.space_review_due());

@@ -184,7 +184,7 @@ impl<H: Host> Driver<H> {
         let etcd_files =
             self.files.submit_to_etcd_files(&self.node, &self.publisher, &mut self.notes);
         let now = self.now();
-        let files = self.files.tick(now, phase, &mut self.notes);
+        let files = self.files.tick(now, &self.node, phase, &mut self.notes);
         if self.shutdown.is_complete(now, self.files.is_settled()) {
             return ControlFlow::Break(());
         }
