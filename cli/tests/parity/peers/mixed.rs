@@ -10,6 +10,7 @@ use keel_testing::cluster::{CONNECTED, Cluster, JoinAs, mix_runtimes};
 use keel_testing::files::temp_dir;
 use keel_testing::history::History;
 use keel_testing::server::Launch;
+use keel_testing::wait::{such_that, until};
 use keel_testing::{cannot_run, large_state, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::path::{Path, PathBuf};
@@ -210,18 +211,20 @@ fn a_member_of_ours_takes_its_lost_state_from_etcds() {
         cluster.members[0].revive().await;
         history.check(cluster.addr(2)).await;
         cluster.wait_until_equal().await;
-        assert_equal_states(&cluster).await;
+        wait_for_equal_states(&cluster).await;
     });
 }
 
-/// Compares the whole state, not the keys alone.
-async fn assert_equal_states(cluster: &Cluster) {
-    let mut hashes = Vec::new();
-    for addr in cluster.addrs() {
-        let hash = ask(&addr, &pb::HashRequest {}).await;
-        hashes.push(hash.hash);
-    }
-    assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
+/// Compares the whole state, not the keys alone. A write that its client has given up may land between two calls.
+async fn wait_for_equal_states(cluster: &Cluster) {
+    until("all members have the same state", async || {
+        let mut hashes = Vec::new();
+        for addr in cluster.addrs() {
+            hashes.push(ask(&addr, &pb::HashRequest {}).await.hash);
+        }
+        such_that(hashes, |all| all.iter().all(|hash| *hash == all[0]))
+    })
+    .await;
 }
 
 #[test]
