@@ -102,8 +102,8 @@ impl MemberData {
         self
     }
 
-    /// Drops the pending entries, with a warning. The log records a commit only with its next write, so after a kill
-    /// they can include acknowledged writes.
+    /// Drops the pending entries, with a warning. The log records a commit only with its next write or its seal, so
+    /// after a kill they can include acknowledged writes.
     pub(super) fn into_state(self, logger: &Logger) -> Arc<Checkpoint> {
         if let Some(first) = self.pending.iter().find(|entry| !entry.bytes.is_empty()) {
             logger.warn(
