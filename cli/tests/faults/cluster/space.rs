@@ -1,7 +1,8 @@
 //! A store that has reached its quota, and recovers.
 
 use keel_testing::calls::{
-    UNTIL_CONNECTED, UNTIL_LISTENING, ask, call_within, retry, sized_put_request, status,
+    UNTIL_CONNECTED, UNTIL_LISTENING, ask, call_within, get_request, retry, sized_put_request,
+    status,
 };
 use keel_testing::cluster::{Cluster, with_cluster};
 use keel_testing::in_parallel;
@@ -64,6 +65,8 @@ async fn make_room(cluster: &Cluster) {
     let compact = pb::CompactionRequest { revision, physical: false };
     ask(addr, &compact).await;
     for addr in cluster.addrs() {
+        // As in etcd, a defragmentation does not wait until its member has applied the compaction. A read does.
+        ask(&addr, &get_request("k")).await;
         ask(&addr, &pb::DefragmentRequest {}).await;
     }
     for raised in alarms(addr, AlarmAction::Get, 0).await {
