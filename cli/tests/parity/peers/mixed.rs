@@ -211,11 +211,20 @@ fn a_member_of_ours_takes_its_lost_state_from_etcds() {
         cluster.members[0].revive().await;
         history.check(cluster.addr(2)).await;
         cluster.wait_until_equal().await;
+        sort_stored_voters(&cluster).await;
         wait_for_equal_states(&cluster).await;
     });
 }
 
-/// Compares the whole state, not the keys alone. A write that its client has given up may land between two calls.
+/// An etcd that replays a membership change at its start stores the voters in a random order, which `Hash` covers.
+/// The next change sorts them again, even this one, which gives a member the URL that it has.
+async fn sort_stored_voters(cluster: &Cluster) {
+    let member = &cluster.members[1];
+    let (id, peer_ur_ls) = (member.id().await, vec![member.launch.peer_url()]);
+    ask(member.endpoint(), &pb::MemberUpdateRequest { id, peer_ur_ls }).await;
+}
+
+/// Compares the whole state, not the keys alone. Members apply the last entry at different times.
 async fn wait_for_equal_states(cluster: &Cluster) {
     until("all members have the same state", async || {
         let mut hashes = Vec::new();
