@@ -190,8 +190,8 @@ impl CtlClient {
                 opened.await??.send(method, path, HeaderMap::new(), http1::full(body)).await?;
             Ok((response.status(), http1::read_response_body(response, PAGE_MAX).await?))
         };
-        let answer = LocalSet::new().run_until(timeout(self.limit, exchange)).await;
-        let answer = answer.unwrap_or_else(|elapsed| Err(io::Error::from(elapsed)));
+        let answer = LocalSet::new().run_until(within(self.limit, exchange)).await;
+        let answer = answer.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut)));
         answer.map_err(|error| ExitError::connection(go_error_text(&error)))
     }
 
@@ -271,11 +271,17 @@ impl CtlClient {
         &self,
         work: impl Future<Output = Result<T, ExitError>>,
     ) -> Result<T, ExitError> {
-        match timeout(self.limit, work).await {
-            Ok(done) => done,
-            Err(_) => Err(ExitError::new("context deadline exceeded")),
-        }
+        within(self.limit, work).await.ok_or_else(|| ExitError::new("context deadline exceeded"))?
     }
+}
+
+/// The result of work that ends in time. With a limit of zero it does not begin, as in Go: tokio's timer
+/// would let it run until the next tick, which is long enough to send a write.
+async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    if limit.is_zero() {
+        return None;
+    }
+    timeout(limit, work).await.ok()
 }
 
 /// In this program an error in the TLS flags is one in the arguments.
@@ -319,4 +325,18 @@ fn endpoint(
         .http2_keep_alive_interval(every.max(PROBE_MIN))
         .keep_alive_timeout(patience);
     Ok((made, Dialer::new(addresses, dial)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn work_begins_only_if_it_has_time() {
+        for (limit, begins) in [(Duration::ZERO, false), (LIMIT, true)] {
+            let mut has_begun = false;
+            let result = within(limit, async { has_begun = true }).await;
+            assert_eq!((has_begun, result.is_some()), (begins, begins), "{limit:?}");
+        }
+    }
 }
