@@ -50,7 +50,7 @@ pub(super) struct CtlClient {
     /// The size limits of requests and responses, in bytes.
     sizes: (usize, usize),
     /// Timeout of a short command.
-    limit: Duration,
+    pub(super) limit: Duration,
     /// Whether the timeout was set by a flag.
     limited: bool,
 }

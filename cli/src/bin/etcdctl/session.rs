@@ -1,7 +1,7 @@
 //! A lease that is kept alive, and a position in a queue of keys attached to it: the basis of locks
 //! and elections.
 
-use super::client::CtlClient;
+use super::client::{CtlClient, LIMIT};
 use super::watcher::Watcher;
 use futures_util::{StreamExt, TryFutureExt};
 use keel_tools::exit::ExitError;
@@ -49,7 +49,9 @@ impl LeaseSession {
     pub(super) async fn has_ended(&self, client: &CtlClient) -> bool {
         let Ok(mut leases) = client.lease().await else { return false };
         let request = pb::LeaseTimeToLiveRequest { id: self.lease, keys: false };
-        client.short(leases.lease_time_to_live(request)).await.is_ok_and(|it| it.granted_ttl == 0)
+        // A session runs under any `--command-timeout`, so a tiny one must not hide its end.
+        let asked = timeout(client.limit.max(LIMIT), leases.lease_time_to_live(request)).await;
+        matches!(asked, Ok(Ok(answer)) if answer.get_ref().granted_ttl == 0)
     }
 
     /// Waits until the lease is lost.

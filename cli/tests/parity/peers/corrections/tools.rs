@@ -20,9 +20,14 @@ fn a_command_that_loses_its_lock_is_terminated_and_fails() {
     with_both(async |it| {
         let server = it.start(&[]).await;
         // With the long lease, the command ends before a renewal has found the loss.
-        for (ttl, ends_by_itself) in [("--ttl=9", !it.are_ours()), ("--ttl=900", true)] {
+        for (ttl, timeout, ends_by_itself) in [
+            ("--ttl=9", "--command-timeout=60s", !it.are_ours()),
+            ("--ttl=900", "--command-timeout=60s", true),
+            ("--ttl=900", "--command-timeout=0s", true),
+        ] {
             let script = "touch held; echo begun; while [ -e held ]; do sleep 0.1; done";
-            let mut lock = it.ctl(&server).spawn(&["lock", ttl, "name", "--", "sh", "-c", script]);
+            let words = [timeout, "lock", ttl, "name", "--", "sh", "-c", script];
+            let mut lock = it.ctl(&server).spawn(&words);
             lock.wait_for("begun");
             revoke_session(server.endpoint()).await;
             if ends_by_itself {
