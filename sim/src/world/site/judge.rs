@@ -76,6 +76,7 @@ impl Site<'_> {
                 machine.id.set(status.id);
                 self.on_start(at, status.id, &view)?;
             }
+            self.records.applied.insert((view.cluster.id, status.id), view.cluster.clone());
             self.on_view(at, &view)?;
             machine.looked.replace(Some(view));
         }

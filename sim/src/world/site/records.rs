@@ -2,9 +2,10 @@
 
 use super::actions::DiskCopy;
 use bytes::Bytes;
-use keel_core::members::Member;
+use keel_core::members::{Cluster, Member};
 use keel_core::{Index, Instant, NodeId, Term, View};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// What no raft survives. These are the judge's only excuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +67,8 @@ pub(super) struct Records {
     pub(super) is_given_up: bool,
     /// Until when each member has run, on any volume.
     pub(super) ran_until: BTreeMap<NodeId, Instant>,
+    /// The membership that each member has applied, as of its last run.
+    pub(super) applied: BTreeMap<(u64, NodeId), Arc<Cluster>>,
     /// By machine, as are the next two.
     pub(super) volumes: Vec<VolumeRecord>,
     pub(super) saved: Vec<DiskCopy>,
@@ -109,14 +112,16 @@ impl Records {
         self.listed(&self.volumes[at]).is_some() && self.is_current(&self.volumes[at])
     }
 
-    /// Whether these machines have the current volumes of most of its voters.
+    /// Whether these machines have the current volumes of most of its voters, also by the membership that one of them
+    /// has applied. Raft counts votes by that one, so a change that only lost members have applied is of no help.
     pub(super) fn has_majority(&self, machines: &[usize]) -> bool {
-        let holds = |id| {
-            machines.iter().any(|at| self.is_intact(*at) && self.volumes[*at].id() == Some(id))
+        let intact =
+            || machines.iter().filter(|at| self.is_intact(**at)).map(|at| self.volumes[*at]);
+        let are_most_of = |cluster: &Cluster| {
+            let held = cluster.voters().filter(|(id, _)| intact().any(|it| it.id() == Some(*id)));
+            held.count() * 2 > cluster.voters().count()
         };
-        let has_state =
-            machines.iter().any(|at| self.is_intact(*at) && self.volumes[*at].member.is_some());
-        let voters = || self.wanted().into_iter().flat_map(|it| it.newest.cluster.voters());
-        has_state && voters().filter(|(id, _)| holds(*id)).count() * 2 > voters().count()
+        self.wanted().is_some_and(|it| are_most_of(&it.newest.cluster))
+            && intact().filter_map(|it| it.member).any(|it| are_most_of(&self.applied[&it]))
     }
 }
