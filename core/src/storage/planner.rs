@@ -139,7 +139,7 @@ impl Planner {
         self.log.tick(now)
     }
 
-    /// Takes the last entry that the member has applied, which the next seal records as committed. This is not for
+    /// Takes the last entry that the member has applied, which a seal then records as committed. This is not for
     /// rollback mode: there etcd's log records it, and the member's own log must never be ahead of that one.
     #[doc(hidden)]
     pub fn set_applied(&mut self, entry: (Term, Index)) {

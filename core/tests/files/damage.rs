@@ -11,7 +11,7 @@ use keel_core::types::{Index, Instant, Term};
 use keel_core::wal::held;
 use std::collections::BTreeSet;
 
-fn append(world: &mut World, term: u64, count: u64, len: usize) {
+pub(crate) fn append(world: &mut World, term: u64, count: u64, len: usize) {
     let log = world.log();
     let first = log.last() + 1;
     let hard = HardState { term: Term(term), commit: Index(log.last()), ..log.hard };
@@ -21,7 +21,7 @@ fn append(world: &mut World, term: u64, count: u64, len: usize) {
 }
 
 /// Commits the last entry. This write is not synced, but its batch proves that the one before was.
-fn commit(world: &mut World) {
+pub(crate) fn commit(world: &mut World) {
     let log = world.log();
     let hard = HardState { commit: Index(log.last()), ..log.hard };
     world.persist(Write { hard: Some(hard), ..Write::default() });
@@ -163,31 +163,6 @@ fn once_the_log_was_idle_damage_in_its_last_write_is_damage() {
             disk.flip(File::Segment(number), at, 0);
             let damage = recover(&disk, &world.options).expect_err("it was acknowledged");
             assert_eq!((damage.file, damage.at), (File::Segment(number), (end - SECTOR) as u64));
-        }
-    }
-}
-
-/// The seal falls on each place of a segment, and into the header of the next one.
-#[test]
-fn the_seal_commits_the_applied_entry_only_if_the_log_holds_it() {
-    for last in 2..=9 {
-        for (term, applied, commit, case) in [
-            (1, last, last, "the last entry"),
-            (1, last - 2, last - 1, "an entry before the stored commit index"),
-            (2, last, last - 1, "a snapshot of another history"),
-            (1, last + 1, last - 1, "a snapshot beyond the log"),
-        ] {
-            let mut world = World::new(options());
-            for _ in 0..last {
-                append(&mut world, 1, 1, 100);
-                world.settle();
-            }
-            world.runner.planner.set_applied((Term(term), Index(applied)));
-            world.runner.planner.seal();
-            world.settle();
-            world.crash(Keep::Old, &mut Dice::new(0));
-            let (_, found) = recover(&world.runner.disk, &world.options).expect("it is intact");
-            assert_eq!(found.hard.commit, Index(commit), "{case}, of {last} entries");
         }
     }
 }

@@ -5,6 +5,7 @@ mod archive;
 mod archive_checks;
 mod archive_formats;
 mod codec;
+mod commit;
 mod crash;
 mod damage;
 mod disk;

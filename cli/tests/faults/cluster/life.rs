@@ -8,9 +8,12 @@ use keel_testing::cluster::{Cluster, with_cluster};
 use keel_testing::disks::small_disk;
 use keel_testing::files::temp_dir;
 use keel_testing::history::History;
+use keel_testing::server::Signal;
 use keel_testing::wait::until;
 use keel_testing::{assert_contains, block_on, large_state, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
+use std::time::Duration;
+use tokio::time::sleep;
 
 const CLIENTS: usize = 8;
 
@@ -44,27 +47,35 @@ fn a_leader_that_dies_is_known_to_be_gone() {
     });
 }
 
-/// With two members, each has every acknowledged write in its log.
+/// With two members, each has every acknowledged write in its log. A paused follower delays the commit beyond the seal.
 #[test]
 fn the_tools_do_not_hide_the_last_write_of_a_killed_member() {
     with_cluster(2, &[], async |cluster| {
         let mut attempt = 0;
-        // On a busy machine, the kill may come before the seal.
-        until("the state has the last write", async || {
-            attempt += 1;
-            let value = format!("acknowledged-{attempt}");
-            put_despite(DURING_ELECTION, cluster.addr(0), "last", &value).await;
-            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-            let member = &mut cluster.members[0];
-            member.kill();
-            let history = member.utl().run("inspect history data last").printed();
-            let is_warned = history.contains("may be acknowledged writes");
-            assert!(is_warned || history.contains(&value), "{history}");
-            assert_contains(&member.utl().ok("inspect log data"), &value);
-            member.revive().await;
-            !is_warned
-        })
-        .await;
+        for pause in [Duration::ZERO, Duration::from_millis(400)] {
+            // On a busy machine, the kill may come before the seal.
+            until("the state has the last write", async || {
+                attempt += 1;
+                let (value, leader) = (format!("acknowledged-{attempt}"), cluster.leader().await);
+                let follower = &cluster.members[1 - leader];
+                follower.signal(Signal::STOP);
+                let put = put_despite(DURING_ELECTION, cluster.addr(leader), "last", &value);
+                tokio::join!(put, async {
+                    sleep(pause).await;
+                    follower.signal(Signal::CONT);
+                });
+                sleep(Duration::from_secs(1)).await;
+                let member = &mut cluster.members[leader];
+                member.kill();
+                let history = member.utl().run("inspect history data last").printed();
+                let is_warned = history.contains("may be acknowledged writes");
+                assert!(is_warned || history.contains(&value), "{history}");
+                assert_contains(&member.utl().ok("inspect log data"), &value);
+                member.revive().await;
+                !is_warned
+            })
+            .await;
+        }
     });
 }
 

@@ -34,7 +34,7 @@
 //!
 //! Batches of a removed segment are invalid, since each segment has its own seed.
 //!
-//! A write that only advances the commit index is not synced: raft does not need it to be durable.
+//! A write that only advances the commit index is not synced, unless it commits a membership change.
 
 mod cursor;
 mod group_commit;
@@ -57,7 +57,7 @@ pub(crate) use salvage::salvage_log;
 use super::disk::{DiskOp, File, SEGMENT_ZEROS};
 use super::disk_budget::FILES_PER_ROOM;
 use super::planner::layout::FileOptions;
-use crate::entry::{Entry, HardState, Payload, RawEntry, Write};
+use crate::entry::{Entry, EntryKind, HardState, Payload, RawEntry, Write};
 use crate::limits::{FIRST_SEGMENT_BYTES, PAGE, SECTOR};
 use crate::types::{Index, Mark, Term};
 use alloc::collections::VecDeque;
@@ -200,6 +200,8 @@ pub(crate) struct LogPlanner {
     seal: Seal,
     /// The last entry that the member has applied, for the seal.
     applied: (Term, Index),
+    /// The newest membership change that is written or queued.
+    last_change: Index,
     /// Whether nothing was written after the last batch that was synced.
     ends_with_commit: bool,
     /// After a start: how the log can continue without a new file.
@@ -250,6 +252,7 @@ impl LogPlanner {
             hold: LogHold::NONE,
             seal: Seal::Present,
             applied: Default::default(),
+            last_change: Index::default(),
             ends_with_commit: false,
             in_place: None,
             room: u64::MAX,
@@ -271,6 +274,7 @@ impl LogPlanner {
         let newest = replay.segments.back().map(|segment| File::Segment(segment.number));
         let newest = newest.filter(|_| !mutant!(PageCacheTrusted));
         settle.extend(newest.map(|file| DiskOp::Sync { file }));
+        let last_change = replay.entries.iter().rfind(|entry| entry.kind != EntryKind::Normal);
         LogPlanner {
             hard: replay.hard,
             hard_written: replay.hard,
@@ -285,6 +289,7 @@ impl LogPlanner {
             entries_void: replay.entries_void,
             restated: restated(&options, replay),
             in_place: InPlaceStart::of(replay),
+            last_change: last_change.map(|entry| entry.index).unwrap_or_default(),
             terms: replay.entries.iter().map(|entry| (entry.index, entry.term)).fold(
                 VecDeque::new(),
                 |mut terms, (index, term)| {
@@ -340,7 +345,7 @@ impl LogPlanner {
                 hard.commit = hard.commit.min(self.hard.commit);
             }
             let news = (hard.term, hard.vote) != (self.hard.term, self.hard.vote);
-            binding |= news && !mutant!(TermUnsynced);
+            binding |= news && !mutant!(TermUnsynced) || self.commits_change(hard.commit);
             self.hard = hard;
             records.push(LogRecord::Hard(hard));
         }
@@ -367,6 +372,9 @@ impl LogPlanner {
             note_term(&mut self.terms, entry.index, entry.term);
             assert_eq!(entry.index, self.next, "entries reach the log without a gap");
             self.next = entry.index.next();
+            if entry.payload.kind() != EntryKind::Normal {
+                self.last_change = entry.index;
+            }
             records.push(record(entry));
         }
         let bytes = records.iter().map(LogRecord::bytes).sum();

@@ -6,7 +6,8 @@
 //! write that only advanced the commit index is the proof already, that is synced.
 //!
 //! Raft stores a commit index only with its next entries, so the seal also carries the newest one. Without it, tools
-//! that read a killed member's files would not know that its last writes were committed.
+//! that read a killed member's files would not know that its last writes were committed. A commit that comes after
+//! the seal gets another one.
 
 use super::record::{LogRecord, batch_bytes};
 use super::{BatchInFlight, LogPlanner, OpenSegment};
@@ -45,8 +46,14 @@ impl LogPlanner {
         (due > now).then_some(due)
     }
 
+    /// Takes the last applied entry, which needs a seal unless the log has it as committed.
     pub(crate) fn set_applied(&mut self, entry: (Term, Index)) {
         self.applied = entry;
+        match self.unrecorded_commit() {
+            Some(index) if self.commits_change(index) => self.seal = Seal::Due,
+            Some(_) if self.seal == Seal::Present => self.seal = Seal::Missing { idle_since: None },
+            _ => {}
+        }
     }
 
     /// Makes a missing seal due at once.
@@ -61,8 +68,8 @@ impl LogPlanner {
         let tail = self.tail.filter(|_| self.seal == Seal::Due)?;
         let mut ops = Vec::new();
         let mut synced = tail.offset;
-        if self.ends_with_commit {
-            let commit = self.advance_commit();
+        let commit = self.advance_commit();
+        if self.ends_with_commit || commit.is_some() {
             synced += batch_bytes(commit.as_ref().map_or(0, LogRecord::bytes));
             if synced > tail.len {
                 self.needs_segment = true;
@@ -79,14 +86,23 @@ impl LogPlanner {
         Some(ops)
     }
 
-    /// Commits the applied entry if the written log holds it. One that came with a snapshot may be of another history.
     fn advance_commit(&mut self) -> Option<LogRecord> {
+        self.hard.commit = self.unrecorded_commit()?;
+        self.hard_written = self.hard;
+        Some(LogRecord::Hard(self.hard))
+    }
+
+    /// The applied entry, if the written log holds it as uncommitted. One that came with a snapshot may be of another
+    /// history.
+    fn unrecorded_commit(&self) -> Option<Index> {
         let (term, index) = self.applied;
-        let is_written = self.staged.is_empty() && self.term_at(index) == Some(term);
-        (is_written && index > self.hard.commit).then(|| {
-            self.hard.commit = index;
-            self.hard_written = self.hard;
-            LogRecord::Hard(self.hard)
-        })
+        let is_written = || self.staged.is_empty() && self.term_at(index) == Some(term);
+        (index > self.hard.commit && is_written()).then_some(index)
+    }
+
+    /// Whether this commit index is the first to cover the newest membership change. Such a one is synced at once: a
+    /// member that forgets it counts votes by the old membership, of which it may never reach a quorum again.
+    pub(super) fn commits_change(&self, commit: Index) -> bool {
+        self.hard.commit < self.last_change && self.last_change <= commit
     }
 }
