@@ -111,6 +111,8 @@ pub struct RollbackPlanner {
     revocations: u64,
     /// The newest entry that issues a simple token.
     last_login: Index,
+    /// The newest entry that may change the membership.
+    last_change: Index,
     postponed_until: Instant,
     now: Instant,
 }
@@ -121,6 +123,7 @@ impl RollbackPlanner {
     pub fn new(options: RollbackOptions, end: EtcdFilesEnd) -> RollbackPlanner {
         RollbackPlanner {
             options,
+            last_change: end.last,
             end,
             keeps_logs: false,
             replaced_until: None,
@@ -158,7 +161,11 @@ impl RollbackPlanner {
         self.now = now;
         if self.queue.is_empty() && applied > self.end.hard.commit {
             self.applied = applied;
-            self.commit_due.get_or_insert(now.after(COMMIT_DELAY));
+            let due = self.commit_due.get_or_insert(now.after(COMMIT_DELAY));
+            // A member that forgot this commit would count votes by the old membership.
+            if self.end.hard.commit < self.last_change && self.last_change <= applied {
+                *due = now;
+            }
         }
         if applied > self.end.database && !self.has_database_under_way() {
             // A store that has shrunk is cheap to write, and its operator waits for the disk space.
@@ -313,11 +320,10 @@ impl RollbackPlanner {
             append_write(write, &mut hard, &mut self.end.last, &mut records);
             bytes += records[known..].iter().map(EtcdRecord::bytes).sum::<u64>();
             self.revocations += write.entries.iter().filter(|it| is_revocation(it)).count() as u64;
-            self.last_login = write
-                .entries
-                .iter()
-                .rfind(|it| issues_token(it))
-                .map_or(self.last_login, |it| it.index);
+            let newest =
+                |is: fn(&Entry) -> bool| Some(write.entries.iter().rfind(|it| is(it))?.index);
+            self.last_login = newest(issues_token).unwrap_or(self.last_login);
+            self.last_change = newest(is_change).unwrap_or(self.last_change);
             count += 1;
         }
         if count == 0 && self.commit_due.is_none_or(|due| due > self.now) {
@@ -446,6 +452,10 @@ fn issues_token(entry: &Entry) -> bool {
     let Payload::Command(proposal) = &entry.payload else { return false };
     let Command::Auth(request) = &*proposal.command else { return false };
     matches!(&**request, Request::Authenticate { prefix, .. } if !prefix.is_empty())
+}
+
+fn is_change(entry: &Entry) -> bool {
+    matches!(entry.payload, Payload::Change { .. })
 }
 
 /// Adds the records of a write, except for its commit index.

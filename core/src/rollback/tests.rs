@@ -192,6 +192,23 @@ fn an_idle_log_gets_the_commit_index() {
 }
 
 #[test]
+fn the_commit_of_a_membership_change_does_not_wait_for_an_idle_log() {
+    let mut running = planner(RollbackOptions::default());
+    let payload = Payload::Change { bytes: Default::default(), change: Arc::default() };
+    let entries = std::vec![Entry { term: Term(1), index: Index(5), payload }];
+    running.queue(write(1, 1, 0, 1..=4));
+    running.queue(Output::Persist { mark: Mark(2), write: Write { entries, ..Write::default() } });
+    run(&mut running);
+    let restarted = RollbackPlanner::new(RollbackOptions::default(), running.end.clone());
+    for mut planner in [running, restarted] {
+        planner.tick(Instant(0), Index(4));
+        assert!(run(&mut planner).is_empty());
+        planner.tick(Instant(0), Index(5));
+        assert_eq!(run(&mut planner), ["append t1c5"]);
+    }
+}
+
+#[test]
 fn the_database_is_due_by_bytes_entries_age_and_members() {
     let usual = RollbackOptions::default();
     let minute = Duration::from_secs(60);
