@@ -18,7 +18,7 @@ pub fn wait_for_place(survey: &Survey, signs: &Signs, is_confirmed: bool) -> Opt
     let mut twins = survey.fellows(own).filter(|(url, it)| *url != me && it.id == own.id);
     let has_no_peers = informed.cluster.members.len() == 1 && survey.own().declared.iter().eq([me]);
     if is_at_listed_url(survey) || has_no_peers && !signs.is_clone(survey) {
-        return twins.any(|(_, it)| it.leader != NodeId::NONE).then_some(Wait::Misplaced);
+        return twins.any(|(_, it)| it.commit != Index(0)).then_some(Wait::Misplaced);
     }
     match signs.wait_for_leader(survey) {
         Wait::Clone => Some(Wait::Clone),
@@ -48,12 +48,17 @@ pub(super) fn is_unconfirmed(informed: &Running, (url, member): (&String, &Runni
     member.commit == Index(0) && informed.lists_at(member.id, url) == Some(false)
 }
 
-/// Where a member answers: at a URL that is listed for it, or else at one that its own flags declare.
+/// Where a member answers: at a URL that is listed for it, or else at one that its own flags declare. A
+/// process that runs comes before one that waits, such as an old host that returns before a move is listed.
 pub(super) fn locate(survey: &Survey, id: NodeId) -> Option<(&String, &Running)> {
     let informed = survey.best_informed()?;
-    let answers = || survey.fellows(informed).filter(|(_, it)| it.id == id);
-    let listed = answers().find(|(url, _)| informed.lists_at(id, url) == Some(true));
-    listed.or_else(|| answers().find(|(url, _)| survey.reports[*url].declared.contains(*url)))
+    let is_listed = |url| informed.lists_at(id, url) == Some(true);
+    survey
+        .fellows(informed)
+        .filter(|(url, it)| {
+            it.id == id && (is_listed(*url) || survey.reports[*url].declared.contains(*url))
+        })
+        .min_by_key(|(url, _)| (survey.reports[*url].is_waiting(), !is_listed(*url)))
 }
 
 /// A change of a member's peer URL to the one at which it already runs.

@@ -80,6 +80,11 @@ impl Report {
     pub fn may_be_led(&self) -> bool {
         self.running().is_some_and(|it| it.leader != NodeId::NONE || self.declared.is_empty())
     }
+
+    /// Whether it has a state, but has not started on it: only then does it report a commit index.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.running().is_some_and(|it| it.commit == Index(0) && !self.declared.is_empty())
+    }
 }
 
 impl Running {
@@ -146,13 +151,14 @@ impl Survey {
         self.running().find(|(_, it)| knows(it)).map(|(url, _)| url)
     }
 
-    /// The URL of the member of whose volume the one that has asked has a copy.
+    /// The URL of the member of whose volume the one that has asked has a copy. One that only waits there
+    /// proves nothing: the member may have moved, and have voted since.
     #[must_use]
     pub fn original(&self) -> Option<&String> {
         let (own, informed) = (self.own().running()?, self.best_informed()?);
         let is_listed = |url| informed.lists_at(own.id, url) == Some(true);
         let mut twins = self.fellows(own).filter(|(_, it)| it.id == own.id).map(|(url, _)| url);
-        twins.find(|url| is_listed(url) && !is_listed(&self.me))
+        twins.find(|url| is_listed(url) && !is_listed(&self.me) && !self.reports[*url].is_waiting())
     }
 
     /// The member that knows most about the cluster of the one that has asked. For one without a state that is

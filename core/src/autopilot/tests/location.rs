@@ -57,6 +57,21 @@ fn no_confirmation_lets_a_copy_run_beside_its_original() {
 }
 
 #[test]
+fn a_member_that_has_moved_does_not_yield_to_its_old_host() {
+    for first in ["leader", "voter"] {
+        let seen_by = |me| {
+            let mut survey = survey(&format!("{first} gone voter+starting moved"), me, 4);
+            running_at(&mut survey, 4).id = NodeId(3);
+            survey
+        };
+        assert_eq!(seen_by(4).original(), None, "{first}");
+        assert_eq!(wait_for_place(&seen_by(3), &Signs::default(), false), Some(Wait::Misplaced));
+        let listed_next = Relocation::next(&seen_by(1), None).map(|it| it.url);
+        assert_eq!(listed_next, (first == "leader").then(|| url(4)));
+    }
+}
+
+#[test]
 fn copies_do_not_outvote_a_member_of_their_source() {
     let mut survey = after_move("voter+moved+starting voter+moved+starting voter", 1, 2);
     assert_eq!(best_survivor(&survey), None);
