@@ -81,7 +81,7 @@ impl Report {
         self.running().is_some_and(|it| it.leader != NodeId::NONE || self.declared.is_empty())
     }
 
-    /// Whether it has a state, but has not started on it: only then does it report a commit index.
+    /// Whether it has a state, but has not started on it. Until then it reports no commit index.
     pub(super) fn is_waiting(&self) -> bool {
         self.running().is_some_and(|it| it.commit == Index(0) && !self.declared.is_empty())
     }
@@ -151,14 +151,15 @@ impl Survey {
         self.running().find(|(_, it)| knows(it)).map(|(url, _)| url)
     }
 
-    /// The URL of the member of whose volume the one that has asked has a copy. One that only waits there
-    /// proves nothing: the member may have moved, and have voted since.
+    /// The URL of the member of whose volume the one that has asked has a copy. One that runs does not yield to one that
+    /// only waits, since it may have voted after a confirmed move.
     #[must_use]
     pub fn original(&self) -> Option<&String> {
         let (own, informed) = (self.own().running()?, self.best_informed()?);
         let is_listed = |url| informed.lists_at(own.id, url) == Some(true);
+        let counts = |url| self.own().is_waiting() || !self.reports[url].is_waiting();
         let mut twins = self.fellows(own).filter(|(_, it)| it.id == own.id).map(|(url, _)| url);
-        twins.find(|url| is_listed(url) && !is_listed(&self.me) && !self.reports[*url].is_waiting())
+        twins.find(|url| is_listed(url) && !is_listed(&self.me) && counts(*url))
     }
 
     /// The member that knows most about the cluster of the one that has asked. For one without a state that is

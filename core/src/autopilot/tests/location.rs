@@ -72,6 +72,13 @@ fn a_member_that_has_moved_does_not_yield_to_its_old_host() {
 }
 
 #[test]
+fn a_copy_that_starts_yields_to_an_original_that_starts() {
+    let mut survey = survey("voter+starting copy+starting", 2, 2);
+    running_at(&mut survey, 2).id = NodeId(1);
+    assert_eq!(survey.original(), Some(&url(1)));
+}
+
+#[test]
 fn copies_do_not_outvote_a_member_of_their_source() {
     let mut survey = after_move("voter+moved+starting voter+moved+starting voter", 1, 2);
     assert_eq!(best_survivor(&survey), None);
