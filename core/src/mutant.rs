@@ -353,6 +353,7 @@ mutants! {
     KeepsLostId: "A member that has lost its files comes back under its old id.",
     LastCallerWins: "A peer URL belongs to whichever machine has called last.",
     IgnoresCallers: "Empty hosts bootstrap while a member that they cannot call back calls them.",
+    IgnoresLateTwin: "A member starts although a process with its id has called during its survey.",
     ClonePassesForMove: "Copies in another deployment keep the cluster's id.",
     LeavesBeforeSuccessor: "A voter that restarts during a move is removed before a new host has its place.",
     MoveNeedsNewestLog: "A moved member that has missed a write cannot complete a quorum.",

@@ -77,6 +77,7 @@ pub fn detect(mutant: Mutation, seeds: impl IntoIterator<Item = u64>) -> Detecti
         | Mutation::KeepsLostId
         | Mutation::LastCallerWins
         | Mutation::IgnoresCallers
+        | Mutation::IgnoresLateTwin
         | Mutation::ClonePassesForMove
         | Mutation::LeavesBeforeSuccessor
         | Mutation::MoveNeedsNewestLog

@@ -119,6 +119,17 @@ impl Claims {
         live.find_map(|it| self.lost_by(now, it).filter(|it| it.is_proven))
     }
 
+    /// How far a process has got that has the id of the member that made a survey, and was not in it because its
+    /// first call came after the survey `began`. The next survey asks it.
+    #[must_use]
+    pub fn late_twin(&self, survey: &Survey, began: Instant) -> Option<ClaimStage> {
+        let id = survey.own().running()?.id;
+        let late = self.heard.iter().filter(|it| it.first >= began).map(|it| &it.claim);
+        late.filter(|it| it.member == id && !survey.reports.contains_key(&it.url))
+            .map(|it| it.stage)
+            .max()
+    }
+
     fn lost_by(&self, now: Instant, one: &HeardClaim) -> Option<Contest> {
         let rank = |it: &HeardClaim| {
             let stage = it.claim.stage;

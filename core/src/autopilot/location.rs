@@ -5,7 +5,9 @@
 //! change, and an operator confirms the move instead. That holds for one start, so no later copy inherits it.
 //! Files of another deployment cannot be confirmed: they become a cluster only by a recovery, with new ids.
 
-use super::{DesiredMembership, MemberStage, Peers, Report, Running, Signs, Survey, Wait};
+use super::{
+    ClaimStage, DesiredMembership, MemberStage, Peers, Report, Running, Signs, Survey, Wait,
+};
 use crate::types::{Index, NodeId};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -17,12 +19,18 @@ pub fn wait_for_place(survey: &Survey, signs: &Signs, is_confirmed: bool) -> Opt
     let (me, own, informed) = (&survey.me, survey.own().running()?, survey.best_informed()?);
     let mut twins = survey.fellows(own).filter(|(url, it)| *url != me && it.id == own.id);
     let has_no_peers = informed.cluster.members.len() == 1 && survey.own().declared.iter().eq([me]);
+    // A survey waits seconds for a host that is off, and a twin can start or call meanwhile.
+    let late_twin = signs.late_twin.filter(|_| !mutant!(IgnoresLateTwin));
     if is_at_listed_url(survey) || has_no_peers && !signs.is_clone(survey) {
-        return twins.any(|(_, it)| it.commit != Index(0)).then_some(Wait::Misplaced);
+        let twin_runs =
+            late_twin == Some(ClaimStage::Running) || twins.any(|(_, it)| it.commit != Index(0));
+        return twin_runs.then_some(Wait::Misplaced);
     }
     match signs.wait_for_leader(survey) {
         Wait::Clone => Some(Wait::Clone),
-        _ if twins.next().is_some() => Some(Wait::Misplaced),
+        _ if twins.next().is_some() || late_twin >= Some(ClaimStage::Starting) => {
+            Some(Wait::Misplaced)
+        }
         _ if is_confirmed || mutant!(CopyPassesForMove) => None,
         Wait::Election => Some(Wait::Update(own.id, me.clone())),
         Wait::Quorum => Some(Wait::Misplaced),

@@ -2,7 +2,7 @@
 
 use super::health::newest_log;
 use super::location::is_at_listed_url;
-use super::{Contest, Peers, Report, Survey, Wait, best_survivor, wait_for_leader};
+use super::{ClaimStage, Contest, Peers, Report, Survey, Wait, best_survivor, wait_for_leader};
 use crate::types::NodeId;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -20,6 +20,8 @@ pub struct Signs {
     pub sick: Peers,
     /// The contests for its own URL that this member loses at its peers.
     pub contests: Vec<Contest>,
+    /// The stage of a process with its id that has [called too late](super::Claims::late_twin) to be asked.
+    pub late_twin: Option<ClaimStage>,
     /// Whether its files have last run under another deployment's name, or their original still does.
     pub has_foreign_files: bool,
 }

@@ -79,6 +79,36 @@ fn a_copy_that_starts_yields_to_an_original_that_starts() {
 }
 
 #[test]
+fn a_twin_that_calls_during_the_survey_counts_as_if_it_had_answered() {
+    use ClaimStage::{Running, Starting, Withdrawn};
+    // Member 3 has moved from the place 13, or has stayed and has a copy there. Its survey begins at second 10.
+    for (place, member, stage, first_call, waits) in [
+        ("voter+moved+starting", 3, Starting, 11, true),
+        ("voter+moved+starting", 3, Running, 11, true),
+        ("voter+moved+starting", 3, Withdrawn, 11, false),
+        ("voter+moved+starting", 2, Running, 11, false),
+        ("voter+starting", 3, Running, 11, true),
+        ("voter+starting", 3, Starting, 11, false),
+        // It was asked. If it is a stranger or cannot be reached, it must not keep the member down.
+        ("voter+starting", 3, Running, 9, false),
+    ] {
+        let at = |second| Instant(0).after(Duration::from_secs(second));
+        let survey = after_move(&format!("gone voter {place}"), 3, 3);
+        let mut claims = Claims::new(Duration::from_secs(3), Duration::from_secs(1));
+        let member = NodeId(member);
+        let call = Claim { url: url(13), address: None, process: Some(1), member, stage };
+        claims.hear(at(first_call), call.clone());
+        claims.hear(at(12), call);
+        let signs = Signs { late_twin: claims.late_twin(&survey, at(10)), ..Signs::default() };
+        assert_eq!(
+            wait_for_place(&survey, &signs, true),
+            waits.then_some(Wait::Misplaced),
+            "{place}: {member} is {stage:?} since second {first_call}"
+        );
+    }
+}
+
+#[test]
 fn copies_do_not_outvote_a_member_of_their_source() {
     let mut survey = after_move("voter+moved+starting voter+moved+starting voter", 1, 2);
     assert_eq!(best_survivor(&survey), None);

@@ -106,6 +106,7 @@ impl Surveyor {
 
     pub(super) async fn ask_all(&mut self, committed: Option<&DesiredMembership>) -> Survey {
         let (exchange, urls) = (Rc::clone(&self.exchange), self.urls(committed));
+        let began = exchange.host.time().now();
         let mut kept = std::mem::take(&mut self.connections);
         let asks = urls.into_iter().map(|url| ask_peer(&exchange, kept.remove(&url), url));
         let answers = join_all(asks).await;
@@ -157,6 +158,7 @@ impl Surveyor {
         }
         survey.forget_silent_leaders();
         exchange.claims.borrow_mut().observe(&survey);
+        self.signs.late_twin = exchange.claims.borrow().late_twin(&survey, began);
         self.signs.sick = self.sicknesses.keys().cloned().collect();
         // If any two members of two clusters meet, all of them must.
         let informed = survey.best_informed();
