@@ -41,6 +41,8 @@ pub enum StartAction {
     Unquarantine(Option<u32>),
     /// Delete an incomplete state.
     Discard,
+    /// Tell peers from now on of the member that was read.
+    AnnounceMember,
     /// Tell this to peers from now on; `None` closes the peer ports.
     Announce(Option<MemberStage>),
     /// Log a warning, and a field of it.
@@ -222,7 +224,9 @@ impl StartAction {
             StartAction::Unquarantine(_) => "unquarantine",
             StartAction::Discard => "discard",
             StartAction::Propose(_) => "propose",
-            StartAction::Announce(_) | StartAction::Withdraw(_) => "announce",
+            StartAction::AnnounceMember | StartAction::Announce(_) | StartAction::Withdraw(_) => {
+                "announce"
+            }
             StartAction::Warn(..) => "warn",
             StartAction::Wait(_) => "wait",
             StartAction::Run(_) => "run",

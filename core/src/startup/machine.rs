@@ -3,8 +3,8 @@
 mod repair;
 
 use super::StartAction::{
-    self, Announce, Ask, CheckArchive, Discard, Enroll, Fetch, Import, Inspect, Install,
-    Quarantine, Read, Record, Refuse, Run, Unquarantine, Wait, Warn, Withdraw,
+    self, Announce, AnnounceMember, Ask, CheckArchive, Discard, Enroll, Fetch, Import, Inspect,
+    Install, Quarantine, Read, Record, Refuse, Run, Unquarantine, Wait, Warn, Withdraw,
 };
 use super::StartPhase::{
     self, Ending, Opening, Probing, Recovering, Repairing, Resuming, Vacant, Vetting,
@@ -328,7 +328,8 @@ impl StartMachine {
         } else if self.flags.initial.mode == InitialMode::Forced && member.is_removed {
             self.refuse(StartRefusal::Removed);
         } else if self.flags.has_autopilot && !self.has_installed {
-            self.enter(Vetting, [Ask]);
+            // It listens before it asks, so that of two processes with one id at least one learns of the other.
+            self.enter(Vetting, [AnnounceMember, Ask]);
         } else if member.is_corrupt && self.may_repair() {
             self.on_damage(CORRUPT.into());
         } else {
@@ -363,7 +364,7 @@ impl StartMachine {
 
     fn vet(&mut self, survey: &Survey, has_listened: bool) {
         if let Some(reason) = manual_restore_wait(survey) {
-            return self.wait_with_files(survey, reason);
+            return self.wait_with_files(reason);
         }
         if let StartStage::Contradicted { by, reason } = self.stage
             && upholds_contradiction(survey, by) == Some(true)
@@ -383,14 +384,14 @@ impl StartMachine {
                     survey.reports.get(url).is_none_or(|it| it.stage == MemberStage::Recovering)
                 };
                 return match self.witness.take().filter(is_away) {
-                    Some(witness) => self.await_proof(survey, witness),
+                    Some(witness) => self.await_proof(witness),
                     None => self.use_files(survey, has_listened),
                 };
             }
             Standing::Disputed(peer) | Standing::Removed(peer) if self.member.is_removed => {
                 (REMOVED, QuarantineReason::Removed, peer)
             }
-            Standing::Disputed(witness) => return self.await_proof(survey, witness.clone()),
+            Standing::Disputed(witness) => return self.await_proof(witness.clone()),
             Standing::Copied(peer) => return self.on_copied("is a copy of another member's", peer),
             Standing::Removed(leader) => (REMOVED, QuarantineReason::Evicted, leader),
             Standing::Replaced(leader) if self.stage != StartStage::Yielded => {
@@ -399,7 +400,7 @@ impl StartMachine {
             // Its cluster may have writes that nobody has given up, so the operator chooses.
             Standing::Replaced(peer) | Standing::Contested(peer) => {
                 self.rival = Some(peer.clone());
-                return self.wait_with_files(survey, autopilot::Wait::TwoClusters);
+                return self.wait_with_files(autopilot::Wait::TwoClusters);
             }
         };
         self.warn(warning, "reported-by", leader);
@@ -411,14 +412,13 @@ impl StartMachine {
         self.retire(Some(reason));
     }
 
-    fn await_proof(&mut self, survey: &Survey, witness: String) {
+    fn await_proof(&mut self, witness: String) {
         self.witness = Some(witness.clone());
-        self.wait_with_files(survey, autopilot::Wait::Proof(witness));
+        self.wait_with_files(autopilot::Wait::Proof(witness));
     }
 
-    fn wait_with_files(&mut self, survey: &Survey, reason: impl ToString) {
+    fn wait_with_files(&mut self, reason: impl ToString) {
         (self.has_consent, self.is_move_confirmed) = (false, false);
-        self.plan.push_back(Announce(Some(survey.own().stage.clone())));
         self.wait(reason);
     }
 
@@ -427,19 +427,19 @@ impl StartMachine {
         let recovers = self.has_consent && self.signs.best_survivor(survey) == Some(&survey.me);
         if let Some(wait) = self.deference.judge(self.signs.twin(self.member.id), true) {
             self.plan.push_back(self.claim());
-            self.wait_with_files(survey, wait);
+            self.wait_with_files(wait);
         } else if let StartStage::Contradicted { by, .. } = self.stage
             && upholds_contradiction(survey, by).is_none()
             && !recovers
         {
             self.plan.push_back(Withdraw(true));
-            self.wait_with_files(survey, CONTRADICTED);
+            self.wait_with_files(CONTRADICTED);
         } else if self.rival.is_some() || self.stage == StartStage::Yielded && !has_listened {
-            self.wait_with_files(survey, autopilot::Wait::TwoClusters);
+            self.wait_with_files(autopilot::Wait::TwoClusters);
         } else if let Some(wait) = wait_for_place(survey, &self.signs, self.is_move_confirmed)
             && !recovers
         {
-            self.wait_with_files(survey, wait);
+            self.wait_with_files(wait);
         } else if self.member.is_corrupt && self.may_repair() {
             self.on_damage(CORRUPT.into());
         } else if !self.has_consent {

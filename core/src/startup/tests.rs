@@ -184,7 +184,10 @@ fn check(table: &str) {
             let (_, mut action) = machine.step(core::mem::replace(&mut event, StartEvent::Done));
             while matches!(
                 action,
-                StartAction::Warn(..) | StartAction::Announce(_) | StartAction::Withdraw(_)
+                StartAction::Warn(..)
+                    | StartAction::AnnounceMember
+                    | StartAction::Announce(_)
+                    | StartAction::Withdraw(_)
             ) {
                 assert!(!advises_repair(&action), "{action:?}: {line}");
                 (_, action) = machine.step(StartEvent::Done);

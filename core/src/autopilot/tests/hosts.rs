@@ -278,7 +278,10 @@ impl ModelHosts {
                 StartAction::Record(stage) => self.directory(at).stage = Some(stage),
                 StartAction::Quarantine(_) => self.directory(at).member = None,
                 StartAction::Announce(Some(stage)) => self.process(at).report.stage = stage,
-                StartAction::Announce(None) | StartAction::Withdraw(_) | StartAction::Warn(..) => {}
+                StartAction::AnnounceMember
+                | StartAction::Announce(None)
+                | StartAction::Withdraw(_)
+                | StartAction::Warn(..) => {}
                 StartAction::Wait(reason) => {
                     let process = self.process(at);
                     (process.start, process.has_listened) = (Some(machine), true);

@@ -209,7 +209,7 @@ impl Exchange {
         self.callers().into_iter().filter(|url| self.callers.borrow()[url].has_cluster).collect()
     }
 
-    /// Those of these that keep calling, and do not answer. A member that starts calls once before it listens.
+    /// Those of these that keep calling, and do not answer. A member is deaf for a moment when it begins to run.
     pub(super) fn unreached(&self) -> Peers {
         let (now, callers) = (self.host.time().now(), self.callers.borrow());
         let is_unreached = |it: &CallingPeer| {

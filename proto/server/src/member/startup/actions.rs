@@ -193,6 +193,9 @@ impl Starter<'_> {
                     self.kept.is_copy = true;
                 }
                 StartAction::Discard => self.disk.remove_own_files()?,
+                StartAction::AnnounceMember => {
+                    return Ok(ControlFlow::Continue(Some(self.announce_member())));
+                }
                 StartAction::Announce(stage) => {
                     let next = stage.map(|stage| self.announce(stage));
                     if next != announced {
@@ -289,9 +292,6 @@ impl Starter<'_> {
         let Some(pilot) = &mut self.pilot else {
             return StartEvent::Reports(peer_reports::ask_all(self.host, self.config, phase).await);
         };
-        if let (StartPhase::Vetting, Some(member)) = (phase, &self.kept.member) {
-            pilot.announce_member(member.owner, &member.boot);
-        }
         pilot.ask(began).await
     }
 
@@ -432,6 +432,12 @@ impl Starter<'_> {
             pilot.announce(stage);
         }
         if is_empty { LogState::Empty } else { LogState::Repairing }
+    }
+
+    fn announce_member(&self) -> LogState {
+        let member = self.kept.member.as_ref().expect("a member is read before it is announced");
+        self.pilot.iter().for_each(|pilot| pilot.announce_member(member.owner, &member.boot));
+        LogState::Repairing
     }
 
     fn show(&self, activity: String) {
