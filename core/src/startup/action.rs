@@ -41,8 +41,8 @@ pub enum StartAction {
     Unquarantine(Option<u32>),
     /// Delete an incomplete state.
     Discard,
-    /// Tell peers from now on of the member that was read.
-    AnnounceMember,
+    /// Report the member that was read from now on: in its own surveys, and to peers if it listens.
+    AnnounceMember { listens: bool },
     /// Tell this to peers from now on; `None` closes the peer ports.
     Announce(Option<MemberStage>),
     /// Log a warning, and a field of it.
@@ -224,9 +224,9 @@ impl StartAction {
             StartAction::Unquarantine(_) => "unquarantine",
             StartAction::Discard => "discard",
             StartAction::Propose(_) => "propose",
-            StartAction::AnnounceMember | StartAction::Announce(_) | StartAction::Withdraw(_) => {
-                "announce"
-            }
+            StartAction::AnnounceMember { .. }
+            | StartAction::Announce(_)
+            | StartAction::Withdraw(_) => "announce",
             StartAction::Warn(..) => "warn",
             StartAction::Wait(_) => "wait",
             StartAction::Run(_) => "run",

@@ -329,7 +329,10 @@ impl StartMachine {
             self.refuse(StartRefusal::Removed);
         } else if self.flags.has_autopilot && !self.has_installed {
             // It listens before it asks, so that of two processes with one id at least one learns of the other.
-            self.enter(Vetting, [AnnounceMember, Ask]);
+            // One that has restarted for a recovery stays silent, since peers would take its report for the end
+            // of that recovery, and accept a second one.
+            let listens = !self.has_consent && self.wanted_copy.is_none();
+            self.enter(Vetting, [AnnounceMember { listens }, Ask]);
         } else if member.is_corrupt && self.may_repair() {
             self.on_damage(CORRUPT.into());
         } else {
@@ -419,6 +422,7 @@ impl StartMachine {
 
     fn wait_with_files(&mut self, reason: impl ToString) {
         (self.has_consent, self.is_move_confirmed) = (false, false);
+        self.plan.push_back(AnnounceMember { listens: true });
         self.wait(reason);
     }
 

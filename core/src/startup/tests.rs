@@ -185,7 +185,7 @@ fn check(table: &str) {
             while matches!(
                 action,
                 StartAction::Warn(..)
-                    | StartAction::AnnounceMember
+                    | StartAction::AnnounceMember { .. }
                     | StartAction::Announce(_)
                     | StartAction::Withdraw(_)
             ) {

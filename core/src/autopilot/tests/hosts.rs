@@ -278,7 +278,7 @@ impl ModelHosts {
                 StartAction::Record(stage) => self.directory(at).stage = Some(stage),
                 StartAction::Quarantine(_) => self.directory(at).member = None,
                 StartAction::Announce(Some(stage)) => self.process(at).report.stage = stage,
-                StartAction::AnnounceMember
+                StartAction::AnnounceMember { .. }
                 | StartAction::Announce(None)
                 | StartAction::Withdraw(_)
                 | StartAction::Warn(..) => {}

@@ -193,8 +193,12 @@ impl Starter<'_> {
                     self.kept.is_copy = true;
                 }
                 StartAction::Discard => self.disk.remove_own_files()?,
-                StartAction::AnnounceMember => {
-                    return Ok(ControlFlow::Continue(Some(self.announce_member())));
+                StartAction::AnnounceMember { listens } => {
+                    self.announce_member();
+                    let next = listens.then_some(LogState::Repairing);
+                    if next != announced {
+                        return Ok(ControlFlow::Continue(next));
+                    }
                 }
                 StartAction::Announce(stage) => {
                     let next = stage.map(|stage| self.announce(stage));
@@ -434,10 +438,9 @@ impl Starter<'_> {
         if is_empty { LogState::Empty } else { LogState::Repairing }
     }
 
-    fn announce_member(&self) -> LogState {
+    fn announce_member(&self) {
         let member = self.kept.member.as_ref().expect("a member is read before it is announced");
         self.pilot.iter().for_each(|pilot| pilot.announce_member(member.owner, &member.boot));
-        LogState::Repairing
     }
 
     fn show(&self, activity: String) {
