@@ -83,9 +83,11 @@ pub(super) struct PageRequest {
 }
 
 impl PageRequest {
-    /// A request that is retried while the member asked does not lead, or is not certain of it yet.
+    /// A request that is retried while the member asked does not lead, is not certain of it yet, or is starting.
     pub(super) fn new(path: impl Into<String>, body: Bytes) -> PageRequest {
-        let is_retried = |_, body: &[u8]| body.trim_ascii() == NOT_PRIMARY;
+        let is_retried = |status, body: &[u8]| {
+            status == StatusCode::SERVICE_UNAVAILABLE || body.trim_ascii() == NOT_PRIMARY
+        };
         PageRequest { path: path.into(), body, token: None, is_retried }
     }
 
@@ -224,5 +226,24 @@ impl<H: Host> LeaderRequester<H> {
             }
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_about_a_lease_goes_on_until_a_leader_has_decided() {
+        let request = PageRequest::new(LOOKUP_PAGE, Bytes::new());
+        for (status, body, is_retried) in [
+            (StatusCode::OK, "", false),
+            (StatusCode::NOT_FOUND, "lease not found\n", false),
+            (StatusCode::BAD_REQUEST, "not a primary lessor\n", true),
+            // The leader was killed, and its next process has opened the peer port before the election.
+            (StatusCode::SERVICE_UNAVAILABLE, "the member has no log yet\n", true),
+        ] {
+            assert_eq!((request.is_retried)(status, body.as_bytes()), is_retried, "{body}");
+        }
     }
 }
