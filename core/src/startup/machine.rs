@@ -329,15 +329,19 @@ impl StartMachine {
             self.refuse(StartRefusal::Removed);
         } else if self.flags.has_autopilot && !self.has_installed {
             // It listens before it asks, so that of two processes with one id at least one learns of the other.
-            // One that has restarted for a recovery stays silent, since peers would take its report for the end
-            // of that recovery, and accept a second one.
-            let listens = !self.has_consent && self.wanted_copy.is_none();
+            let listens = self.is_ordinary_start();
             self.enter(Vetting, [AnnounceMember { listens }, Ask]);
         } else if member.is_corrupt && self.may_repair() {
             self.on_damage(CORRUPT.into());
         } else {
             self.run();
         }
+    }
+
+    /// Any other start is silent until its first survey, since its report would mislead. Peers would forget its
+    /// recovery and accept a second one, or a moved member would give way to a log that is contradicted.
+    fn is_ordinary_start(&self) -> bool {
+        self.stage == StartStage::Settled && !self.has_consent && self.wanted_copy.is_none()
     }
 
     fn on_survey(&mut self, survey: &Survey, has_listened: bool) {

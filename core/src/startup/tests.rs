@@ -162,23 +162,24 @@ fn advises_repair(action: &StartAction) -> bool {
         || format!("{action:?}").contains(REPAIR_ADVICE)
 }
 
+fn new_machine(flags: &str) -> StartMachine {
+    let flags = StartFlags {
+        initial: initial(flags, 3),
+        has_autopilot: has(flags, "autopilot"),
+        has_peers: !has(flags, "lone"),
+        may_repair: has(flags, "repair"),
+        may_bootstrap_alone: false,
+        restore: RestorePolicy { may_restore: has(flags, "restore"), ..RestorePolicy::default() },
+    };
+    StartMachine::new(flags, 1)
+}
+
 /// Checks lines of the form `FLAGS | ACTION(WHAT IT FINDS), ...`, which leave out warnings and announcements.
 fn check(table: &str) {
     for line in table.trim().replace(",\n", ",").lines() {
         let (flags, steps) = line.split_once('|').expect("two columns");
         let has_autopilot = has(flags, "autopilot");
-        let flags = StartFlags {
-            initial: initial(flags, 3),
-            has_autopilot,
-            has_peers: !has(flags, "lone"),
-            may_repair: has(flags, "repair"),
-            may_bootstrap_alone: false,
-            restore: RestorePolicy {
-                may_restore: has(flags, "restore"),
-                ..RestorePolicy::default()
-            },
-        };
-        let (mut machine, mut event) = (StartMachine::new(flags, 1), StartEvent::Done);
+        let (mut machine, mut event) = (new_machine(flags), StartEvent::Done);
         for step in steps.split(',').map(|step| step.trim().trim_end_matches(')')) {
             let (name, words) = step.split_once('(').unwrap_or((step, ""));
             let (_, mut action) = machine.step(core::mem::replace(&mut event, StartEvent::Done));
@@ -231,6 +232,29 @@ fn with_etcds_flags_a_member_starts_as_etcd_does() {
         force    | inspect(empty), refuse(NothingToForce)
         ",
     );
+}
+
+#[test]
+fn only_an_ordinary_start_listens_before_its_first_survey() {
+    for (inspections, listens) in [
+        ("member", true),
+        ("member+consent+late member", true),
+        ("member+consent member", false),
+        ("member+consent+copy member", false),
+        ("member+contradicted", false),
+    ] {
+        let (mut machine, mut event) = (new_machine("autopilot"), StartEvent::Done);
+        let mut found = inspections.split(' ').map(directory);
+        let announcement = loop {
+            event = match machine.step(event).1 {
+                StartAction::Inspect => found.next().expect("the table has each inspection"),
+                StartAction::Read => answer(&StartAction::Read, "intact", true),
+                StartAction::Record(_) | StartAction::Warn(..) => StartEvent::Done,
+                action => break action,
+            };
+        };
+        assert_eq!(announcement, StartAction::AnnounceMember { listens }, "{inspections}");
+    }
 }
 
 #[test]
