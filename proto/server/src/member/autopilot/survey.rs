@@ -217,11 +217,21 @@ pub(super) async fn ask(
     headers: HeaderMap,
     kept: &mut Option<Connection>,
 ) -> io::Result<SurveyAnswer> {
-    let connection = match kept.take().filter(Connection::is_open) {
-        Some(connection) => kept.insert(connection),
-        None => kept.insert(Connection::open(host, url).await?),
+    let call = async |mut connection: Connection| {
+        let response = connection.send(Method::GET, REPORT_PATH, headers.clone(), Body::empty());
+        response.await.map(|response| (response, connection))
     };
-    let response = connection.send(Method::GET, REPORT_PATH, headers, Body::empty()).await?;
+    // A peer closes its connections when it begins to run. It must hear this call all the same, or it would not
+    // know of this process until the next survey, and let a twin start meanwhile.
+    let on_kept = match kept.take() {
+        Some(connection) => call(connection).await.ok(),
+        None => None,
+    };
+    let (response, connection) = match on_kept {
+        Some(answered) => answered,
+        None => call(Connection::open(host, url).await?).await?,
+    };
+    let connection = kept.insert(connection);
     let (status, mark) = (response.status(), ProcessMark::read(response.headers()));
     let body = read_response_body(response, LIST_MAX).await?;
     let answer = match status {
