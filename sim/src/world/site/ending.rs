@@ -13,6 +13,7 @@ const ADVICE_PATIENCE: u32 = 240;
 
 impl Site<'_> {
     pub(super) fn finish(&mut self) -> Result<(), Violation> {
+        let was_rewired = self.layout.is_rewired;
         self.carry_out(&Action::Heal);
         for at in 0..self.layout.machines.len() {
             if !self.layout.machines[at].has_autopilot {
@@ -25,12 +26,21 @@ impl Site<'_> {
         for at in self.layout.select(|it| !it.is_on) {
             self.carry_out(&Action::Start(machine(at)));
         }
+        self.come_to_rest()?;
+        // Two clusters that only the repaired network brings together need some seconds to notice each other.
+        if was_rewired {
+            self.settle(|_| false)?;
+            self.come_to_rest()?;
+        }
+        self.restart_members()?;
+        self.check_data()
+    }
+
+    fn come_to_rest(&mut self) -> Result<(), Violation> {
         let since = self.now();
         self.advise_until("rest", true, |site| {
             site.is_at_rest(since) && site.neighbour_serves(since)
-        })?;
-        self.restart_members()?;
-        self.check_data()
+        })
     }
 
     fn serve_without_the_dead(&mut self) -> Result<(), Violation> {
