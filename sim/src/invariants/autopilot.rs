@@ -20,7 +20,7 @@ use bytes::Bytes;
 use keel_core::autopilot::REVISION_BUMP;
 use keel_core::members::Member;
 use keel_core::mvcc::record;
-use keel_core::{Instant, NodeId, View};
+use keel_core::{Index, Instant, NodeId, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -60,6 +60,8 @@ struct ClusterRecord {
     initial_sizes: Vec<usize>,
     /// Since when it cannot have a majority again.
     doomed: Option<Instant>,
+    /// The last entry in the logs of its lost volumes. Up to it, their acknowledgements may still count.
+    last_lost_entry: Index,
 }
 
 /// A write that was acknowledged.
@@ -155,6 +157,14 @@ impl Ledger {
         (volume.declares, volume.may_have_fetched) = (declares, false);
         // A restore that it has written may run only now.
         volume.may_restore = may_restore || volume.may_restore && volume.disk.has_files;
+    }
+
+    /// A volume whose log ends with this entry is about to be lost.
+    pub(crate) fn on_lost_log(&mut self, at: usize, last: Index) {
+        if let Some(position) = self.volumes[at].member.and_then(|(it, _)| self.position(it)) {
+            let record = &mut self.clusters[position];
+            record.last_lost_entry = record.last_lost_entry.max(last);
+        }
     }
 
     /// A volume is lost.
@@ -278,6 +288,7 @@ impl Ledger {
             resizes: Vec::new(),
             initial_sizes: self.rollouts.iter().copied().chain(self.size_at_rest).collect(),
             doomed: None,
+            last_lost_entry: Index(0),
         });
         self.volumes[at].consent = None;
         self.disturb();
@@ -341,7 +352,21 @@ impl Ledger {
             let point = if is_declared { CoveragePoint::Replaced } else { CoveragePoint::Left };
             news.push((point, format!("{} is removed", name(at))));
         }
+        if cluster + 1 == self.clusters.len() {
+            self.reconsider_doom(&before);
+        }
         Ok(news)
+    }
+
+    /// A membership change that a voter acknowledged before it was lost may give the newest cluster a majority again.
+    fn reconsider_doom(&mut self, before: &View) {
+        let has_majority = self.living_voters(|_| true, true) >= majority(self.voters().len());
+        let Some(record) = self.clusters.last_mut() else { return };
+        let voters = |view: &View| view.cluster.voters().map(|(id, _)| id).collect::<Vec<_>>();
+        let has_changed = voters(before) != voters(&record.newest);
+        if has_majority && has_changed && before.index < record.last_lost_entry {
+            record.doomed = None;
+        }
     }
 
     /// A disk after a step.
@@ -572,7 +597,6 @@ impl Volume {
 mod tests {
     use super::*;
     use crate::member::url;
-    use keel_core::Index;
     use keel_core::autopilot::empty_state;
     use keel_core::members::Cluster;
     use keel_core::state::Checkpoint;
@@ -632,6 +656,20 @@ mod tests {
         for (lost, expected) in [(&[0][..], None), (&[0, 1], Some("consent"))] {
             let mut ledger = after_losing(lost);
             ledger.check_quorum(Instant(0), 1, SECOND).expect("there was a fault");
+            assert_eq!(violated(ledger.on_acknowledgement(7, write(2, 1))), expected);
+        }
+    }
+
+    #[test]
+    fn a_change_restores_a_majority_only_if_a_lost_voter_had_its_entry() {
+        // Of the voters 1 and 2, the second is lost. The entry 2 removes it.
+        for (last_lost, expected) in [(2, None), (1, Some("consent"))] {
+            let mut ledger = after_losing(&[2]);
+            ledger.on_view(0, NodeId(1), &view(7, &[3])).expect("its volume is lost");
+            ledger.on_lost_log(1, Index(last_lost));
+            ledger.on_wipe(1);
+            ledger.check_quorum(Instant(0), 1, SECOND).expect("there was a fault");
+            ledger.on_view(0, NodeId(1), &view(7, &[2, 3])).expect("its volume is lost");
             assert_eq!(violated(ledger.on_acknowledgement(7, write(2, 1))), expected);
         }
     }

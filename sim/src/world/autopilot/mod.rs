@@ -276,7 +276,10 @@ impl Fleet<'_> {
     fn wipe(&mut self, at: usize) {
         let machine = self.machine(at);
         self.world.end_process(&machine, false);
-        machine.device.replace(Device::default());
+        let lost = machine.device.replace(Device::default()).recover();
+        if let Some(last) = lost.as_ref().and_then(|it| it.entries.last()) {
+            self.ledger.borrow_mut().on_lost_log(at, last.index);
+        }
         machine.unsettled.set(false);
         self.ledger.borrow_mut().on_wipe(at);
     }
