@@ -22,7 +22,8 @@ import math
 import os
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from apps.kinds import KINDS, Kind
@@ -36,10 +37,15 @@ LEASE_SECONDS = 10
 class Call:
     verb: str
     client: str
+    # When it was due. A call that begins late is that much slower.
     start: float
     # It stays infinite unless the call succeeds.
     latency: float = math.inf
     succeeded: threading.Event = field(default_factory=threading.Event)
+
+    def succeed(self) -> None:
+        self.latency = time.monotonic() - self.start
+        self.succeeded.set()
 
 
 class Application:
@@ -62,6 +68,10 @@ class Application:
         self.errors = 0
         env = {"TTL": str(lease_seconds), "TIMEOUT": str(timeout), "PASSWORD": password}
         self.process = sandbox.spawn(name, command, env, piped=True)
+        assert self.process.stdin
+        self.input = self.process.stdin.fileno()
+        # A program that has stopped reading must not hold up the schedule.
+        os.set_blocking(self.input, False)
         threading.Thread(target=self.read, daemon=True).start()
 
     def open(self, endpoints: Mapping[str, Sequence[str]]) -> None:
@@ -75,10 +85,18 @@ class Application:
 
         until(f"the clients of {self.name} are open", opened, 120)
 
-    def call(self, verb: str, client: str, value_bytes: int = 16) -> Call:
-        call = Call(verb, client, time.monotonic())
+    def keep_calling(self, per_second: float, turns: Iterator[tuple[str, str]]) -> None:
+        """Begins calls on a schedule, whether or not earlier ones have ended. Each turn is a verb and a client."""
+        self.sandbox.on_schedule(per_second, lambda due: self.begin(Call(*next(turns), due)))
+
+    def put(self, client: str, value_bytes: int) -> Call:
+        return self.begin(Call("put", client, time.monotonic()), value_bytes)
+
+    def begin(self, call: Call, value_bytes: int = 16) -> Call:
         self.calls[str(call.start)] = call
-        self.send(f"{verb} {client} {call.start} {value_bytes}")
+        # A call that the program does not take has failed. A pipe takes so short a line whole or not at all.
+        with suppress(BlockingIOError):
+            self.send(f"{call.verb} {call.client} {call.start} {value_bytes}")
         return call
 
     def calls_between(self, start: float, end: float) -> list[Call]:
@@ -90,8 +108,7 @@ class Application:
 
     def send(self, line: str) -> None:
         self.check_running()
-        assert self.process.stdin
-        os.write(self.process.stdin.fileno(), f"{line}\n".encode())
+        os.write(self.input, f"{line}\n".encode())
 
     def read(self) -> None:
         assert self.process.stdout
@@ -100,9 +117,7 @@ class Application:
                 case ["opened", client]:
                     self.clients.append(client)
                 case ["ok", _, call_id]:
-                    call = self.calls[call_id]
-                    call.latency = time.monotonic() - call.start
-                    call.succeeded.set()
+                    self.calls[call_id].succeed()
                 case ["event", client, value]:
                     self.watched[client] = float(value)
                 case [kind, *_]:

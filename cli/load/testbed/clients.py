@@ -3,7 +3,7 @@
 import itertools
 import random
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -117,7 +117,7 @@ class Experiment:
 
         feed_watches(sandbox, healthy)
         for row, app in apps.items():
-            self.keep_calling(sandbox, app)
+            app.keep_calling(self.calls_per_second, turns(app.clients))
             if row.is_kubernetes:
                 feed_kubernetes_watches(sandbox, healthy)
         until("all watches deliver", lambda: all(len(app.watched) == CLIENTS_PER_ROW for app in apps.values()))
@@ -128,20 +128,24 @@ class Experiment:
             raise RunError("the leader changed before the fault")
 
         def write() -> None:
-            writer.call("put", "writer", LARGE_VALUE_BYTES).succeeded.wait(0.25)
+            writer.put("writer", LARGE_VALUE_BYTES).succeeded.wait(0.25)
 
         if self.fault in faults.APART:
-            # Nobody is served meanwhile. What counts is whether clients return with the members.
+            # No server can serve meanwhile. What counts is how soon members and clients return with the network.
             sandbox.note("run", "all members are cut apart")
-            faults.cut_apart(members, faults.APART[self.fault])
+            faults.cut_apart(SIZE, faults.APART[self.fault])
         else:
             faults.inject(sandbox, self.fault, index, victim, write)
         start = time.monotonic()
         sandbox.note("run", "the measurement begins")
         for _ in range(self.backlog_megabytes * 1_000_000 // LARGE_VALUE_BYTES):
             write()
-        # A new leader gives even an abandoned lease its whole time again.
-        time.sleep(max(self.seconds, self.lease_seconds + GRACE) if self.fault in faults.APART else self.seconds)
+        if self.fault in faults.APART:
+            cluster.wait_until_serving(members)
+            # A new leader gives even an abandoned lease its whole time again.
+            time.sleep(max(self.seconds, self.lease_seconds + GRACE))
+        else:
+            time.sleep(self.seconds)
         end = time.monotonic()
         time.sleep(DEADLINE)
         for app in apps.values():
@@ -182,15 +186,11 @@ class Experiment:
                 count = {Route.ALL: SIZE, Route.TWO: 2, Route.ONE: 1}[row.route]
                 return [[members[(first + at) % SIZE].endpoint for at in range(count)] for first in range(SIZE)]
 
-    def keep_calling(self, sandbox: Sandbox, app: Application) -> None:
-        # Alternating verbs would fall in step with a library's round robin, and send all reads to one member.
-        verbs, clients = random.Random(0), itertools.cycle(sorted(app.clients))
-        sandbox.every(1 / self.calls_per_second, lambda: app.call(verbs.choice(["put", "get"]), next(clients)))
-
     def figures(self, apps: Mapping[Row, Application], healthy: Member, start: float, end: float) -> Figures:
         leased = healthy.call("kv/range", key=cluster.encode("lease/"), range_end=cluster.encode("lease0"))
         kept = {pair["key"] for pair in leased.get("kvs", [])}
-        column = self.fault.replace("-", " ")
+        apart = faults.APART.get(self.fault)
+        column = f"after {apart} s apart" if apart else self.fault.replace("-", " ")
         figures = {}
         for row, app in apps.items():
             lost = sum(cluster.encode(f"lease/{client}") not in kept for client in app.clients)
@@ -199,6 +199,12 @@ class Experiment:
             figures[Cell(SERVED, names, column)] = percent_served(app.calls_between(start + GRACE, end), DEADLINE)
             figures[Cell(LOSSES, names, column)] = f"{'-' if row.is_kubernetes else lost}, {silent}"
         return figures
+
+
+def turns(clients: Sequence[str]) -> Iterator[tuple[str, str]]:
+    # Alternating verbs would fall in step with a library's round robin, and send all reads to one member.
+    verbs = random.Random(0)
+    return ((verbs.choice(["put", "get"]), client) for client in itertools.cycle(sorted(clients)))
 
 
 def warm_up(apps: Sequence[Application]) -> None:

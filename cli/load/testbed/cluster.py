@@ -107,6 +107,11 @@ def start(sandbox: Sandbox, server: Server, size: int, priorities: Sequence[int]
     return members
 
 
+def wait_until_serving(members: Sequence[Member]) -> None:
+    for member in members:
+        member.call("kv/range", key=encode("key"))
+
+
 def require_password(members: Sequence[Member]) -> None:
     members[0].call("auth/user/add", name="root", password=PASSWORD)
     members[0].call("auth/user/grant", user="root", role="root")

@@ -39,14 +39,13 @@ class Experiment:
         for app in small, bulk:
             app.open({f"{app.name}-{at}": [member.endpoint] for at, member in enumerate(members)})
         feed_watches(sandbox, members[0])
-        turns = itertools.cycle(small.clients)
-        sandbox.every(1 / SMALL_PUTS_PER_SECOND, lambda: small.call("put", next(turns)))
+        small.keep_calling(SMALL_PUTS_PER_SECOND, itertools.cycle(("put", client) for client in small.clients))
 
         first_term, start = members[0].term(), time.monotonic()
         sandbox.note("run", "the bulk load begins")
         values: list[Call] = []
         while (end := time.monotonic()) < start + self.seconds:
-            values += [bulk.call("put", client, MEGABYTE) for client in bulk.clients * self.values_per_round]
+            values += [bulk.put(client, MEGABYTE) for client in bulk.clients * self.values_per_round]
             wait_for(values, TIMEOUT)
         puts = small.calls_between(start, end)
         wait_for(puts, TIMEOUT)

@@ -3,7 +3,7 @@
 import re
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from enum import StrEnum
 
@@ -55,14 +55,12 @@ def inject(sandbox: Sandbox, fault: Fault, index: int, victim: cluster.Member, w
             victim.process.kill()
 
 
-def cut_apart(members: Sequence[cluster.Member], seconds: float) -> None:
-    """Returns when all members serve again."""
-    for index in range(len(members)):
+def cut_apart(size: int, seconds: float) -> None:
+    """Returns when the network is whole again."""
+    for index in range(size):
         network.cut_off([index])
     time.sleep(seconds)
     network.reconnect()
-    for member in members:
-        member.call("kv/range", key=cluster.encode("key"))
 
 
 def freeze(sandbox: Sandbox, index: int) -> None:

@@ -1,6 +1,7 @@
 """The namespaces, processes and threads of one run."""
 
 import ctypes
+import itertools
 import os
 import shutil
 import subprocess
@@ -26,10 +27,7 @@ class Sandbox(ExitStack):
 
     def __init__(self, logs: Path) -> None:
         super().__init__()
-        if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS | CLONE_NEWNET):
-            raise RunError(f"cannot create namespaces, which needs root: {os.strerror(ctypes.get_errno())}")
-        run("mount --make-rprivate /")
-        run(f"mount -n -t tmpfs scratch {SCRATCH}")
+        enter_namespaces()
         shutil.rmtree(logs, ignore_errors=True)
         logs.mkdir(parents=True)
         self.logs = logs
@@ -58,17 +56,44 @@ class Sandbox(ExitStack):
         return process
 
     def every(self, seconds: float, step: Callable[[], object]) -> None:
-        """Repeats a step in a thread. If it raises an exception, the run fails at its end."""
-        stopped = threading.Event()
+        """Repeats a step in a thread. A slow step runs less often, so calls that are counted use `on_schedule`."""
 
-        def repeat() -> None:
+        def repeat(stopped: threading.Event) -> None:
             due = time.monotonic()
             while not stopped.wait(due - time.monotonic()):
                 step()
                 due = max(due + seconds, time.monotonic())
 
-        self.callback(self.enter_context(ThreadPoolExecutor(1)).submit(repeat).result)
+        self.in_thread(repeat)
+
+    def on_schedule(self, per_second: float, begin: Callable[[float], object]) -> None:
+        """Passes each time at which a call is due to `begin`, which must not wait for the call's end.
+
+        No time is left out: on a busy machine, the late ones follow at once.
+        """
+        start = time.monotonic()
+
+        def repeat(stopped: threading.Event) -> None:
+            for count in itertools.count():
+                due = start + count / per_second
+                if stopped.wait(due - time.monotonic()):
+                    return
+                begin(due)
+
+        self.in_thread(repeat)
+
+    def in_thread(self, work: Callable[[threading.Event], None]) -> None:
+        """The event tells the work to stop. If the work raises an exception, the run fails at its end."""
+        stopped = threading.Event()
+        self.callback(self.enter_context(ThreadPoolExecutor(1)).submit(work, stopped).result)
         self.callback(stopped.set)
+
+
+def enter_namespaces() -> None:
+    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS | CLONE_NEWNET):
+        raise RunError(f"cannot create namespaces, which needs root: {os.strerror(ctypes.get_errno())}")
+    run("mount --make-rprivate /")
+    run(f"mount -n -t tmpfs scratch {SCRATCH}")
 
 
 def run(command: str, stdin: str = "") -> None:

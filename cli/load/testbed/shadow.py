@@ -5,8 +5,9 @@ import json
 import shutil
 import signal
 import subprocess
+import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
@@ -16,11 +17,15 @@ from typing import Any
 import cluster
 import frontends
 import network
+from application import Call, wait_for
 from cluster import CLIENT_PORT, PEER_PORT, Member, Server
 from report import Cell, Figures, Table
 from sandbox import RunError, Sandbox, until
 
 VOTERS = 3
+OBJECTS, WRITES_PER_SECOND = 100, 10
+# In seconds, from the time at which a write is due.
+TIMEOUT = 5
 ORIGINAL, CHANGED = "the original value", "a different value!"
 TABLE = Table("A shadow with a planted difference", ("what",))
 
@@ -78,9 +83,7 @@ class Experiment:
         voters = cluster.start(sandbox, Server(server.label, server.command + corruption_checks(version)), VOTERS)
         frontends.start_apiserver(sandbox, voters, self.apiserver, "--etcd-compaction-interval=5s", watch_cache=True)
         until("an object is created", lambda: apply("planted", ORIGINAL))
-        writes: list[bool] = []
-        numbers = itertools.count()
-        sandbox.every(0.1, lambda: writes.append(apply(f"load-{next(numbers) % 100}", str(time.time()))))
+        writes = keep_writing(sandbox, apply)
         term, versions = voters[0].term(), voters[0].fetch(CLIENT_PORT, "/version")
 
         shadow = Shadow(sandbox, self.keel, voters, version)
@@ -100,6 +103,8 @@ class Experiment:
         if alarms or voters[0].fetch(CLIENT_PORT, "/version") != versions:
             raise RunError(f"the cluster has another version, or alarms: {alarms}")
         voters[0].call("cluster/member/remove", ID=str(int(found["member_id"], 16)))
+        counted = writes.copy()
+        wait_for(counted, TIMEOUT)
         rows = {
             "equal hashes before it": clean["hashes_compared"],
             "equal keys before it": clean["keys_compared"],
@@ -107,7 +112,7 @@ class Experiment:
             "corruption checks that asked it": voters[0].log.read_text().count("this member is a shadow"),
             "alarms": len(alarms),
             "elections": voters[0].term() - term,
-            "failed writes": f"{writes.count(False)} of {len(writes)}",
+            "failed writes": f"{sum(write.latency > TIMEOUT for write in counted)} of {len(counted)}",
         }
         return {Cell(TABLE, (what,), "result"): str(value) for what, value in rows.items()}
 
@@ -123,6 +128,24 @@ def corruption_checks(version: str) -> list[str]:
     if version.startswith("3.5."):
         return [f"--experimental-{flag}" for flag in (*times, "compact-hash-check-enabled")]
     return [f"--{flag}" for flag in (*times, "feature-gates=CompactHashCheck=true")]
+
+
+def keep_writing(sandbox: Sandbox, write: Callable[[str, str], bool]) -> list[Call]:
+    """Begins writes on a schedule, whether or not earlier ones have ended. Returns the list that gets them."""
+    writes: list[Call] = []
+    names = itertools.cycle(f"load-{number}" for number in range(OBJECTS))
+
+    def attempt(call: Call, name: str) -> None:
+        if write(name, str(call.start)):
+            call.succeed()
+
+    def begin(due: float) -> None:
+        call = Call("put", "load", due)
+        writes.append(call)
+        threading.Thread(target=attempt, args=(call, next(names)), daemon=True).start()
+
+    sandbox.on_schedule(WRITES_PER_SECOND, begin)
+    return writes
 
 
 def apply(name: str, value: str) -> bool:

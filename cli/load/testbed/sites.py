@@ -63,8 +63,7 @@ class Experiment:
         located = dict(zip(members, sites, strict=True))
         app = Application(sandbox, "clients", self.program, TIMEOUT)
         app.open({site: [member.endpoint for member in members if located[member] == site] for site in PRIORITIES})
-        turns = itertools.cycle(itertools.product(["put", "get"], PRIORITIES))
-        sandbox.every(1 / CALLS_PER_SECOND, lambda: app.call(*next(turns)))
+        app.keep_calling(CALLS_PER_SECOND, itertools.cycle(itertools.product(["put", "get"], PRIORITIES)))
         time.sleep(SAMPLE)
 
         if self.lost in PRIORITIES:
