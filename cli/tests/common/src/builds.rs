@@ -5,8 +5,8 @@ use crate::{command, files, kept_files, ours};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-/// The commit of the last release, 0.4.0.
-pub const LAST_RELEASE: &str = "dafef186a9b80bd3006e2294893076bf559e7993";
+/// The commit of the last release, 0.5.0.
+pub const LAST_RELEASE: &str = "2d497166cd5b370c812c037ce40e0c31bbdc99a1";
 
 /// The root of this checkout.
 pub fn workspace() -> &'static Path {
@@ -50,13 +50,11 @@ fn lock(dir: &Path) -> File {
 /// faster without optimisation.
 fn profile_flags(folder: &str) -> Vec<String> {
     let profile = if folder == "debug" { "dev" } else { folder };
-    // Version 0.4.0 lacks this profile.
-    let ci = ["inherits='dev'", "opt-level=1"].map(|it| format!("--config=profile.ci.{it}"));
     let packages = files::read_to_string(workspace().join("Cargo.lock"));
     let own =
         packages.lines().filter_map(|line| line.strip_prefix("name = \"keel-")?.strip_suffix('"'));
     let own = own.map(|name| format!("--config=profile.{profile}.package.keel-{name}.opt-level=0"));
-    own.chain(ci).chain([format!("--profile={profile}")]).collect()
+    own.chain([format!("--profile={profile}")]).collect()
 }
 
 /// Saves minutes: cargo takes from these what has the version, features and flags that it needs.

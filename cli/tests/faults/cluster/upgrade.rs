@@ -15,7 +15,7 @@ const SHORT_LOG: [&str; 2] = ["--snapshot-count=20", "--snapshot-catchup-entries
 /// It runs before the other tests, so that none of them shares the cores with the compiler.
 #[test]
 fn the_last_release_is_installed() {
-    assert_contains(&Tool::new(released_server()).ok("--version"), "0.4.0");
+    assert_contains(&Tool::new(released_server()).ok("--version"), "0.5.0");
 }
 
 #[test]

@@ -17,7 +17,7 @@ const AUTOPILOT: &[&str] = &[
 ];
 
 /// The directories, named by the commit that wrote them, and the flags that their members need.
-const RELEASED: [(&str, &[&str]); 11] = [
+const RELEASED: [(&str, &[&str]); 14] = [
     ("5aaa49b", &[]),
     ("9bed8332", &[]),
     ("1740ecb3", &[]),
@@ -32,6 +32,9 @@ const RELEASED: [(&str, &[&str]); 11] = [
     ("dafef186", &[]),
     ("dafef186-way-back", &[]),
     ("dafef186-autopilot", AUTOPILOT),
+    ("2d497166", &[]),
+    ("2d497166-way-back", &[]),
+    ("2d497166-autopilot", AUTOPILOT),
 ];
 
 /// A command, and a function that removes what was not recorded from its output.
