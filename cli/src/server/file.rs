@@ -1,13 +1,15 @@
 //! etcd's configuration file: YAML or JSON whose keys are the flags' names.
 //!
 //! If there is one, only the file counts: flags and environment variables are ignored, as in etcd.
-//! Unknown keys get a warning.
+//! Unknown keys get a warning. A key that etcd reads must never pass for one of those: it may be what closes a port.
+
+mod yaml;
 
 use super::flags::{ExperimentalFlag, Flag, experimental_flags, flags};
 use keel_host::text::without_marks;
 use keel_tools::exit::ExitError;
-use serde::Deserialize;
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// The flags that a file sets, with their values.
 #[derive(Debug, Default)]
@@ -34,11 +36,7 @@ fn parse(file: impl AsRef<[u8]>) -> Result<FileValues, String> {
     let mut values = FileValues::default();
     let file = without_marks(file.as_ref());
     let text = str::from_utf8(&file).map_err(|error| format!("{error}: save it as UTF-8"))?;
-    // Documents after the first one are ignored.
-    let Some(first) = serde_yaml_ng::Deserializer::from_str(text).next() else {
-        return Ok(values);
-    };
-    let file = Value::deserialize(first).map_err(|error| error.to_string())?;
+    let file = yaml::first_document(text).map_err(|error| error.to_string())?;
     if !file.is_object() && !file.is_null() {
         return Err(String::from("the file must contain a map of keys"));
     }
@@ -60,7 +58,10 @@ fn parse(file: impl AsRef<[u8]>) -> Result<FileValues, String> {
 fn unknown_keys(section: &Value, path: &[&str], known: &[Vec<&str>]) -> Vec<String> {
     let below = |(key, value): (&String, &Value)| {
         let path = [path, &[key.as_str()]].concat();
-        match known.iter().any(|keys| keys.starts_with(&path)) {
+        let is_below = |keys: &Vec<&str>| {
+            keys.len() >= path.len() && path.iter().zip(keys).all(|(it, key)| spells(it, key))
+        };
+        match known.iter().any(is_below) {
             true => unknown_keys(value, &path, known),
             false => vec![path.join(".")],
         }
@@ -74,9 +75,31 @@ fn value_at(
     keys: &[&str],
     read: impl FnOnce(&Value) -> Result<String, String>,
 ) -> Result<Option<String>, String> {
-    let value = keys.iter().try_fold(file, |section, key| section.get(key));
+    let found = keys.iter().fold(vec![file], |sections, key| {
+        sections.into_iter().flat_map(|section| values_of(section, key)).collect()
+    });
+    // Go assigns them in turn, and its null empties only a list.
+    let value = found
+        .into_iter()
+        .reduce(|last, next| if next.is_null() && !last.is_array() { last } else { next });
     let text = value.filter(|value| !value.is_null()).map(read);
     text.transpose().map_err(|why| format!("{}: {why}", keys.join(".")))
+}
+
+/// The values under all spellings of a key. etcd reads them in the order of their bytes, not in that of the file.
+fn values_of<'a>(section: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> {
+    let entries = section.as_object().into_iter().flatten();
+    BTreeMap::from_iter(entries.filter(|(written, _)| spells(written, key))).into_values()
+}
+
+/// Whether Go's JSON decoder takes what is written for a key. It ignores the case of letters, by Unicode's rules.
+fn spells(written: &str, key: &str) -> bool {
+    let fold = |letter: char| match letter {
+        '\u{17f}' => 's',
+        '\u{212a}' => 'k',
+        _ => letter.to_ascii_lowercase(),
+    };
+    written.chars().map(fold).eq(key.chars().map(fold))
 }
 
 #[cfg(test)]
@@ -109,6 +132,52 @@ mod tests {
         assert_eq!(set(typed), expected.map(|(name, value)| (name, value.to_owned())));
     }
 
+    /// Checks files against what etcd 3.7.5's YAML library makes of them.
+    fn check(table: &[(&str, &str)]) {
+        for (text, expected) in table {
+            let flags = set(text).into_iter().map(|(name, value)| format!("{name}={value}"));
+            assert_eq!(Vec::from_iter(flags).join(" "), *expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_merge_sets_its_keys_where_it_stands() {
+        check(&[
+            ("<<: {name: a}\nname: b", "name=b"),
+            ("name: b\n<<: {name: a}", "name=a"),
+            ("<<: [{name: a}, {name: b, data-dir: d}]", "name=a data-dir=d"),
+            ("<<: {name: a}\n<<: {name: b}", "name=b"),
+            ("x: &x {name: a}\ny: &y {<<: *x}\n<<: *y", "name=a"),
+            ("!!merge <<: {name: a}", "name=a"),
+            ("\"<<\": {name: a}", ""),
+            ("<<: []", ""),
+            (
+                "<<: {peer-transport-security: {cert-file: a}}\npeer-transport-security: {key-file: b}",
+                "peer-key-file=b",
+            ),
+        ]);
+    }
+
+    #[test]
+    fn the_case_of_a_key_decides_only_between_its_spellings() {
+        check(&[
+            ("NAME: a", "name=a"),
+            ("name: a\nName: b", "name=a"),
+            ("NAME: a\nName: b", "name=b"),
+            ("<<: {name: a}\nName: b", "name=a"),
+            ("Name: a\nname:", "name=a"),
+            ("name: a\nname:", ""),
+            ("peer-transport-security: {Allowed-CN: [a], allowed-cn: null}", ""),
+            ("peer-tran\u{17f}port-security: {\u{212a}ey-file: a}", "peer-key-file=a"),
+            ("data_dir: a\ndata-d\u{131}r: b", ""),
+            (
+                "Peer-Transport-Security: {cert-file: a, key-file: z}\n\
+                 peer-transport-security: {KEY-FILE: b}",
+                "peer-cert-file=a peer-key-file=b",
+            ),
+        ]);
+    }
+
     #[test]
     fn a_file_may_be_in_utf_16() {
         for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
@@ -122,6 +191,8 @@ mod tests {
         let text = "archive-recipient: a\nname: b\npeer-transport-security: {cert-file: c, key: d}";
         let unknown = parse(text).expect("a configuration").unknown;
         assert_eq!(unknown, ["archive-recipient", "peer-transport-security.key"]);
+        let text = "NAME: a\nPeer-Transport-Security: {<<: {Cert-File: b, Key: c}}";
+        assert_eq!(parse(text).expect("a configuration").unknown, ["Peer-Transport-Security.Key"]);
     }
 
     #[test]
@@ -156,7 +227,7 @@ mod tests {
 
     #[test]
     fn what_makes_no_sense_is_refused() {
-        for text in ["name: [", "- a", "name: {a: 1}"] {
+        for text in ["name: [", "- a", "name: {a: 1}", "<<: a", "<<:", "<<: [[{name: a}]]"] {
             assert!(parse(text).is_err(), "{text}");
         }
         let missing = read("/nowhere/etcd.yaml").expect_err("it is not there");

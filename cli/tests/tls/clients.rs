@@ -4,9 +4,9 @@ use crate::{Secured, https_get};
 use keel_testing::certificates::Authority;
 use keel_testing::files::temp_dir;
 use keel_testing::http::{http_exchange, http_get, https_exchange};
-use keel_testing::server::free_addr;
+use keel_testing::server::{Server, free_addr};
 use keel_testing::tool::{Tool, etcdctl};
-use keel_testing::{assert_contains, in_parallel, runtimes, strs};
+use keel_testing::{assert_contains, files, in_parallel, ours, runtimes, strs};
 use std::net::TcpStream;
 
 #[test]
@@ -31,6 +31,32 @@ fn a_client_trusts_whom_its_authority_signed() {
         try_other_schemes(&secured, &authority);
         // The plaintext port works as before.
         assert_eq!(secured.server.ctl().ok("get a"), "a\nb\n");
+    });
+}
+
+#[test]
+fn a_file_demands_certificates_through_a_merge_or_in_capitals() {
+    in_parallel(&["<<: *tls", "trusted-CA-file: *authority"], |demand| {
+        let dir = temp_dir();
+        let authority = Authority::new(dir.path(), "authority");
+        let ([cert, key], trusted) = (authority.sign("server", 1), authority.file());
+        let [client, secure, peer] = [(); 3].map(|()| free_addr());
+        let (file, data) = (dir.path().join("etcd.yaml"), dir.path().join("data"));
+        let settings = [
+            format!("data-dir: {}", data.display()),
+            format!("listen-peer-urls: http://{peer}"),
+            format!("listen-client-urls: http://{client},https://{secure}"),
+            format!("advertise-client-urls: https://{secure}"),
+            format!("shared: &tls {{trusted-ca-file: &authority {trusted}}}"),
+            format!("client-transport-security: {{{demand}, cert-file: {cert}, key-file: {key}}}"),
+        ];
+        files::write(&file, settings.join("\n"));
+        let flag = format!("--config-file={}", file.display());
+        let mut server = Server::spawn_at(&ours(), &[&flag], &client, &peer);
+        server.ready_blocking();
+        let secured = Secured { server, secure };
+        assert_eq!(secured.put_as(&authority, &authority.sign("client", 2)), Ok(()));
+        secured.put(&["--cacert", &trusted]).expect_err("a client needs a certificate");
     });
 }
 

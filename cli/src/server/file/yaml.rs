@@ -1,0 +1,103 @@
+//! Reads YAML as etcd's library does, which turns it into JSON.
+
+use serde::Deserialize;
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::{Map, Value};
+use std::borrow::Cow;
+use std::fmt;
+
+/// The first document of a text; `null` if it has none.
+pub(super) fn first_document(text: &str) -> Result<Value, serde_yaml_ng::Error> {
+    let first = serde_yaml_ng::Deserializer::from_str(text).next();
+    first.map_or(Ok(Value::Null), |document| Reader { text }.deserialize(document))
+}
+
+/// Follows merge keys. serde_yaml_ng can do that too, but lets a key win over a merge that comes after it, and refuses
+/// repeated keys. In etcd, whatever comes last wins.
+#[derive(Clone, Copy)]
+struct Reader<'a> {
+    text: &'a str,
+}
+
+/// A key, which is a part of the text unless it has escapes.
+#[derive(Deserialize)]
+struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl Reader<'_> {
+    /// In quotes, `<<` is a key like any other. serde does not pass quotes on, so they are looked up in the text.
+    fn is_merge(self, key: &str) -> bool {
+        let start = key.as_ptr().addr().checked_sub(self.text.as_ptr().addr());
+        let before = start.and_then(|start| self.text.get(..start));
+        key == "<<" && !before.is_some_and(|it| it.ends_with(['"', '\'']))
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Reader<'_> {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Reader<'_> {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("any valid JSON value")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
+        let mut map = Map::new();
+        while let Some(Key(key)) = entries.next_key()? {
+            let sources = match entries.next_value_seed(self)? {
+                value if !self.is_merge(&key) => {
+                    map.insert(key.into_owned(), value);
+                    continue;
+                }
+                Value::Array(sources) => sources,
+                source => vec![source],
+            };
+            // Within one merge, the first source wins.
+            for source in sources.into_iter().rev() {
+                let Value::Object(source) = source else {
+                    return Err(Error::custom("<< needs a map, or a list of maps"));
+                };
+                map.extend(source);
+            }
+        }
+        Ok(Value::Object(map))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        std::iter::from_fn(|| items.next_element_seed(self).transpose()).collect()
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Value, E> {
+        Ok(text.into())
+    }
+
+    fn visit_bool<E>(self, is_on: bool) -> Result<Value, E> {
+        Ok(is_on.into())
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
+        Ok(number.into())
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
+        Ok(number.into())
+    }
+
+    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
+        Ok(number.into())
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_none<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+}
