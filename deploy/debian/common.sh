@@ -7,6 +7,7 @@
 # Not a conffile of this package, whose purge would take it from etcd-server.
 # shellcheck disable=SC2034 # The scripts use it.
 settings=/etc/default/etcd
+own_unit=/etc/systemd/system/etcd.service
 
 say() { echo "keel: $*" >&2; }
 
@@ -79,6 +80,22 @@ other_etcds() {
   grep --files-with-matches --no-messages --line-regexp etcd /proc/[0-9]*/comm | sed 's/comm$/cgroup/' |
     xargs --no-run-if-empty grep --files-without-match --no-messages '/etcd\.service$' | sed 's,/cgroup$,,'
 }
+
+# The package may be wanted only for its tools. A service would then wait for the next restart of the host's etcd, and
+# serve an empty store on its port.
+is_service_wanted() {
+  if has_systemd; then
+    # A member is still starting while it waits for a quorum.
+    if systemctl --quiet is-active etcd.service || [ "$(unit_property SubState)" = start ]; then return 0; fi
+    [ -z "$(other_etcds)" ] || return 1
+  fi
+  is_packaged /usr/bin/etcd || [ -d /var/lib/etcd/default/member ] ||
+    grep --quiet --no-messages '^\s*\w\+\s*=' "$settings" "$own_unit".d/*.conf ||
+    grep --quiet --no-messages '^ExecStart=/usr/bin/etcd\b' "$own_unit"
+}
+
+# A removal of this package or of etcd-server leaves the link that would start our unit at the next boot.
+drop_stale_link() { [ -e $own_unit ] || deb-systemd-helper disable etcd.service >/dev/null || true; }
 
 # for_each_diversion COMMAND: calls it with a path, and the place for other packages' files of that path
 for_each_diversion() {

@@ -165,6 +165,34 @@ story_beside_another_etcd() {
   [ "$(etcdctl get key --print-value-only)" = value ]
 }
 
+# keel is tried as a service and removed. Later the host runs another etcd, and gets the package again for its tools.
+story_return_beside_another_etcd() {
+  install_and_enable
+  serves keel
+  apt remove keel
+  apt install /mnt/keel.deb
+  serves keel
+  apt remove keel
+
+  dpkg-deb --extract /mnt/trixie/etcd-server* /opt
+  systemd-run --unit other --property Type=notify /opt/usr/bin/etcd --data-dir /srv/other
+  local package
+  for package in keel next; do
+    apt install /mnt/$package.deb
+    state_is inactive
+    [ "$(systemctl is-enabled etcd)" = disabled ]
+  done
+
+  # An upgrade starts nothing there either, but keeps what the operator has enabled.
+  systemctl enable etcd
+  dpkg --install /mnt/next.deb
+  state_is inactive
+  systemctl is-enabled etcd
+  systemctl stop other
+  systemctl start etcd
+  serves keel
+}
+
 story_unit() {
   install_and_enable
   serves keel
