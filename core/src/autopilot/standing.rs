@@ -3,7 +3,7 @@
 //! While a live leader of its cluster lists the member, only the member's own log can prove that. Otherwise the
 //! member waits if one peer reports it as removed. It quarantines its files once a live quorum agrees, because that
 //! quorum has the data to replace them. A restored cluster never causes a quarantine, since it does not list the
-//! members of its backup as removed.
+//! members of its backup as removed. Whether the member may run meanwhile is also up to its [`Fence`](super::Fence).
 
 use super::split::descends;
 use super::{Descent, MemberStage, Report, Running, Survey, Wait, majority, wait_for_leader};

@@ -8,6 +8,7 @@
 mod advice;
 mod claims;
 mod desired;
+mod fence;
 mod hosts;
 mod location;
 mod proof;

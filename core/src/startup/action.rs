@@ -192,7 +192,7 @@ pub const TRANSITIONS: [(StartPhase, &[&str]); 8] = [
     (StartPhase::Repairing, &[
         "announce", "ask", "wait", "record", "propose", "repair", "quarantine", "install", "settle", "read",
     ]),
-    (StartPhase::Vetting, &["ask", "announce", "wait"]),
+    (StartPhase::Vetting, &["ask", "announce", "wait", "record"]),
     (StartPhase::Vacant, &[
         "record", "quarantine", "announce", "ask", "wait", "check-archive", "bootstrap", "restore", "join", "repair",
         "propose", "install", "settle", "read",

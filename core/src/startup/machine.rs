@@ -18,9 +18,10 @@ use super::{
     StateSource, TRANSITIONS, Vacancy,
 };
 use crate::autopilot::{
-    self, Admission, Bootstrap, MemberStage, Peers, QuarantineReason, Signs, Standing, Survey,
-    admission, ahead_of_own_log, has_replacement, joins, leader_lacks_autopilot, may_restore_copy,
-    rival_at_start, upholds_contradiction, wait_for_place,
+    self, Admission, Bootstrap, Fence, FenceWait, FenceWatch, MemberStage, Peers, QuarantineReason,
+    Report, Signs, Standing, Survey, admission, ahead_of_own_log, has_replacement, joins,
+    leader_lacks_autopilot, may_restore_copy, rival_at_start, upholds_contradiction,
+    wait_for_place,
 };
 use crate::rng::Rng;
 use crate::storage::wal::LogOwner;
@@ -81,6 +82,7 @@ pub struct StartMachine {
     wanted_copy: Option<u32>,
     /// The peer that has said that the files are not wanted.
     witness: Option<String>,
+    fence: FenceWatch,
     /// The peer for whose cluster this member does not serve.
     rival: Option<String>,
     /// The peers that had files when they last answered.
@@ -124,6 +126,7 @@ impl StartMachine {
             is_move_confirmed: false,
             wanted_copy: None,
             witness: None,
+            fence: FenceWatch::default(),
             rival: None,
             holders: Peers::new(),
             unreached: Peers::new(),
@@ -205,6 +208,7 @@ impl StartMachine {
             StartStage::Settled
             | StartStage::Yielded
             | StartStage::Contradicted { .. }
+            | StartStage::Fenced(_)
             | StartStage::Consent { .. } => false,
             StartStage::Repairing
             | StartStage::Rejoining(_)
@@ -277,7 +281,10 @@ impl StartMachine {
             StartStage::Yielded if !has_autopilot => {
                 self.enter(Resuming, [Record(StartStage::Settled), Inspect]);
             }
-            StartStage::Settled | StartStage::Yielded | StartStage::Contradicted { .. }
+            StartStage::Settled
+            | StartStage::Yielded
+            | StartStage::Contradicted { .. }
+            | StartStage::Fenced(_)
                 if has_autopilot && is_empty =>
             {
                 let id = self.draw_id();
@@ -285,6 +292,10 @@ impl StartMachine {
             }
             StartStage::Settled if !has_autopilot && contents != DirContents::Member => {
                 self.open_without_log()
+            }
+            StartStage::Fenced(fence) => {
+                self.fence = FenceWatch::behind(fence);
+                self.enter(Opening, [Read]);
             }
             // An operator may have put files into a vacant directory.
             StartStage::Settled
@@ -356,7 +367,15 @@ impl StartMachine {
                 self.enter(Resuming, [Record(stage), Unquarantine(Some(copy)), Inspect]);
             }
             (_, Some(_)) => self.retire(defect.or(Some(QuarantineReason::Replaced))),
-            (Vetting, None) => self.vet(survey, has_listened),
+            (Vetting, None) => {
+                let had_fence = self.fence.suspected().is_some();
+                self.fence.observe(survey, &self.signs);
+                self.vet(survey, has_listened);
+                // It may have withdrawn behind the fence. That ends unless the new plan repeats it.
+                if had_fence && self.phase != Ending {
+                    self.plan.push_front(self.claim());
+                }
+            }
             (Repairing, None) if has_replacement(survey) => self.retire(defect),
             (Repairing, None) => {
                 let (_, why) = self.defect.as_ref().expect("a repair has a cause");
@@ -383,7 +402,9 @@ impl StartMachine {
             // It would elect itself, and begin a second history.
             return self.on_copied("is an old copy", peer);
         }
-        let (warning, reason, leader) = match Standing::of(survey) {
+        let fence = self.fence.suspected();
+        let standing = fence.map_or_else(|| Standing::of(survey), |it| it.standing(survey));
+        let (warning, reason, leader) = match standing {
             Standing::Confirmed => return self.use_files(survey, has_listened),
             // Silence takes nothing back: the old members must not elect a leader while the witness restarts.
             Standing::Undisputed => {
@@ -398,7 +419,12 @@ impl StartMachine {
             Standing::Disputed(peer) | Standing::Removed(peer) if self.member.is_removed => {
                 (REMOVED, QuarantineReason::Removed, peer)
             }
-            Standing::Disputed(witness) => return self.await_proof(witness.clone()),
+            Standing::Disputed(witness) => {
+                return match fence {
+                    Some(fence) => self.wait_behind(fence, survey, witness),
+                    None => self.await_proof(witness.clone()),
+                };
+            }
             Standing::Copied(peer) => return self.on_copied("is a copy of another member's", peer),
             Standing::Removed(leader) => (REMOVED, QuarantineReason::Evicted, leader),
             Standing::Replaced(leader) if self.stage != StartStage::Yielded => {
@@ -411,8 +437,8 @@ impl StartMachine {
             }
         };
         self.warn(warning, "reported-by", leader);
-        let mut listed =
-            survey.reports[leader].running().into_iter().flat_map(|it| it.cluster.members.values());
+        let report = survey.reports.get(leader).and_then(Report::running);
+        let mut listed = report.into_iter().flat_map(|it| it.cluster.members.values());
         if listed.any(|it| it.peer_urls.contains(&survey.me)) {
             self.deference.until_silence(SUCCEEDED);
         }
@@ -424,6 +450,22 @@ impl StartMachine {
         self.wait_with_files(autopilot::Wait::Proof(witness));
     }
 
+    fn wait_behind(&mut self, fence: Fence, survey: &Survey, witness: &String) {
+        if self.may_recover(survey) {
+            return self.recover_from_files();
+        }
+        // Any other record says more about the files, and stays.
+        if matches!(self.stage, StartStage::Settled | StartStage::Fenced(_)) {
+            let stage = self.fence.upheld().map(StartStage::Fenced);
+            self.plan.extend(stage.filter(|it| *it != self.stage).map(Record));
+        }
+        self.witness = Some(witness.clone());
+        let wait = fence.wait(survey, witness);
+        // If the voter is lost, a recovery is the way out. Peers refuse one while they count this member for a quorum.
+        self.plan.push_back(Withdraw(matches!(wait, FenceWait::Voter(_))));
+        self.wait_with_files(wait);
+    }
+
     fn wait_with_files(&mut self, reason: impl ToString) {
         (self.has_consent, self.is_move_confirmed) = (false, false);
         self.plan.push_back(AnnounceMember { listens: true });
@@ -432,7 +474,7 @@ impl StartMachine {
 
     fn use_files(&mut self, survey: &Survey, has_listened: bool) {
         self.rival = rival_at_start(survey, self.member.is_sole_voter, self.rival.take());
-        let recovers = self.has_consent && self.signs.best_survivor(survey) == Some(&survey.me);
+        let recovers = self.may_recover(survey);
         if let Some(wait) = self.deference.judge(self.signs.twin(self.member.id), true) {
             self.plan.push_back(self.claim());
             self.wait_with_files(wait);
@@ -453,8 +495,7 @@ impl StartMachine {
         } else if !self.has_consent {
             self.run();
         } else if recovers {
-            let quarantine = Quarantine(Some(QuarantineReason::Recovered));
-            self.recover([record_recovery(false), quarantine, record_recovery(true)]);
+            self.recover_from_files();
         } else {
             self.plan.push_back(Warn("not recovering: the survivors have changed", None));
             self.run();
@@ -463,6 +504,15 @@ impl StartMachine {
 
     fn claim(&self) -> StartAction {
         Withdraw(self.deference.reason().is_some())
+    }
+
+    fn may_recover(&self, survey: &Survey) -> bool {
+        self.has_consent && self.signs.best_survivor(survey) == Some(&survey.me)
+    }
+
+    fn recover_from_files(&mut self) {
+        let quarantine = Quarantine(Some(QuarantineReason::Recovered));
+        self.recover([record_recovery(false), quarantine, record_recovery(true)]);
     }
 
     /// Makes a new cluster of the files that were read, which `clearing` takes out of its way.

@@ -1,7 +1,7 @@
 //! The stage record: what one start must tell the next. A running member has none.
 
 use super::Rejoin;
-use crate::autopilot::QuarantineReason;
+use crate::autopilot::{Fence, QuarantineReason};
 use crate::types::NodeId;
 use alloc::format;
 use alloc::string::String;
@@ -16,6 +16,8 @@ pub enum StartStage {
     Yielded,
     /// The same, unless this member upholds the message that has contradicted their log.
     Contradicted { by: NodeId, reason: QuarantineReason },
+    /// The same, but their member must not run until this voter lists it again.
+    Fenced(Fence),
     /// None: a quarantine has begun, and no complete state has followed.
     Repairing,
     /// None: a member without the autopilot is replacing its id.
@@ -65,6 +67,10 @@ impl StartStage {
                 )
             }
             StartStage::Contradicted { by, reason } => format!("{by} calls it {}\n", reason.name()),
+            // Version 0.5.0 takes these for a contradiction: it waits, and never prunes the files that it gives up.
+            StartStage::Fenced(Fence { by, has_forked }) => {
+                format!("{by} calls it {}\n", if has_forked { "replaced" } else { "evicted" })
+            }
             // Earlier releases take this for a consent that has expired, and start.
             StartStage::Yielded => String::from("recover at 0 s\n"),
             StartStage::Consent { at, copy: None } => format!("recover at {at} s\n"),
@@ -98,6 +104,10 @@ impl StartStage {
                     is_advertised: advertised.parse().ok()?,
                 })
             }
+            [by, "calls", "it", word @ ("evicted" | "replaced")] => StartStage::Fenced(Fence {
+                by: NodeId(u64::from_str_radix(by, 16).ok()?),
+                has_forked: word == "replaced",
+            }),
             [by, "calls", "it", reason] => StartStage::Contradicted {
                 by: NodeId(u64::from_str_radix(by, 16).ok()?),
                 reason: QuarantineReason::named(reason)?,

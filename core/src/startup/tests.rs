@@ -1,7 +1,7 @@
 //! Whole starts as tables: the flags, what the driver finds in turn, and what the machine does.
 
 use super::*;
-use crate::autopilot::{MemberStage, QuarantineReason, Report, Running, Signs, Survey};
+use crate::autopilot::{Fence, MemberStage, QuarantineReason, Report, Running, Signs, Survey};
 use crate::members::{Cluster, Member};
 use crate::storage::disk::REPAIR_ADVICE;
 use crate::storage::wal::LogOwner;
@@ -18,6 +18,10 @@ const REJOIN: Rejoin =
     Rejoin { cluster: CLUSTER, id: DRAWN.id, is_learner: false, is_advertised: true };
 const CONTRADICTED: StartStage =
     StartStage::Contradicted { by: NodeId(2), reason: QuarantineReason::Outdated };
+
+fn fenced(has_forked: bool) -> StartStage {
+    StartStage::Fenced(Fence { by: NodeId(3), has_forked })
+}
 
 fn has(words: &str, word: &str) -> bool {
     words.split([' ', '+']).any(|one| one == word)
@@ -101,6 +105,7 @@ fn directory(words: &str) -> StartEvent {
         _ if has(words, "repairing") => StartStage::Repairing,
         _ if has(words, "rejoining") => StartStage::Rejoining(REJOIN),
         _ if has(words, "contradicted") => CONTRADICTED,
+        _ if has(words, "fenced") => fenced(has(words, "forked")),
         _ if has(words, "vacant") => StartStage::Vacant(Vacancy { has_void_files, ..DRAWN }),
         _ if has(words, "consent") => {
             StartStage::Consent { at: 100, copy: has(words, "copy").then_some(2) }
@@ -348,7 +353,6 @@ fn the_autopilot_keeps_files_until_a_quorum_knows_better() {
     check("
         autopilot      | inspect(member), read(intact), ask(runs silent silent), run
         autopilot      | inspect(vacant member), read(intact), ask(runs led led), settle, run
-        autopilot      | inspect(member), read(intact), ask(runs led removed1), run
         autopilot      | inspect(member), read(intact), ask(runs led+removed1 silent), wait, ask(runs silent runs),
                          wait, ask(runs led+removed1 led+removed1), record, quarantine(Evicted)
         autopilot      | inspect(member), read(removed), ask(runs led+removed1 led+removed1), record, quarantine(Removed)
@@ -361,6 +365,22 @@ fn the_autopilot_keeps_files_until_a_quorum_knows_better() {
         autopilot      | inspect(contradicted member), read(intact), ask(runs runs runs), settle, run
         autopilot lone | inspect(member), read(damaged), refuse(Damaged)
         ");
+}
+
+#[test]
+fn a_member_that_a_voter_calls_removed_starts_only_after_its_retraction() {
+    let (begin, evicted) = ("read(intact)", "ask(runs led+removed1 led+removed1)");
+    check(&format!("
+        autopilot | inspect(member), {begin}, ask(runs led removed1), wait, ask(runs led led), run
+        autopilot | inspect(member), {begin}, ask(runs led removed1), wait, ask(runs led removed1), record, wait,
+                    ask(runs led removed1), wait, ask(runs led silent), wait, ask(runs led led), settle, run
+        autopilot | inspect(fenced member), {begin}, ask(runs led silent), wait, ask(runs led empty), wait
+        autopilot | inspect(fenced forked member), {begin}, ask(runs runs runs), settle, run
+        autopilot | inspect(fenced member), {begin}, {evicted}, record, quarantine(Evicted)
+        autopilot | inspect(fenced forked member), {begin}, {evicted}, wait
+        autopilot | inspect(fenced member), read(removed), ask(runs led silent), record, quarantine(Removed)
+        autopilot | inspect(fenced), record, ask(empty led led), wait
+        "));
 }
 
 #[test]
@@ -435,6 +455,8 @@ fn a_record_has_its_released_text_and_a_part_of_one_is_refused() {
         (StartStage::Vacant(DRAWN), "id 63\nserved false\nvoid-files false\n"),
         (StartStage::Rejoining(REJOIN), "rejoin 7 as 63\nlearner false\nadvertised true\n"),
         (CONTRADICTED, "2 calls it outdated\n"),
+        (fenced(false), "3 calls it evicted\n"),
+        (fenced(true), "3 calls it replaced\n"),
         (StartStage::Yielded, "recover at 0 s\n"),
         (StartStage::Consent { at: 17, copy: None }, "recover at 17 s\n"),
         (StartStage::Consent { at: 17, copy: Some(2) }, "recover copy 2 at 17 s\n"),

@@ -8,6 +8,7 @@ mod compaction;
 mod corruption;
 mod desired;
 mod discovery;
+mod forced;
 mod handover;
 mod health;
 mod large_deletion;

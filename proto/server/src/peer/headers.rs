@@ -1,6 +1,6 @@
 //! The headers of requests between members, and the checks that etcd makes of them.
 
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use keel_core::NodeId;
 use keel_core::archive::ArchiveFormat;
 use keel_core::members::minor;
@@ -103,6 +103,12 @@ fn id(text: &str) -> Option<u64> {
 #[must_use]
 pub fn cluster(headers: &HeaderMap) -> Option<u64> {
     text(headers, CLUSTER).and_then(id)
+}
+
+/// Whether a member of this cluster refuses a stream because its reader was removed. The status alone proves nothing:
+/// any web server may have a peer's address for a while.
+pub(crate) fn proves_removal<B>(response: &Response<B>, cluster_id: u64) -> bool {
+    response.status() == StatusCode::GONE && cluster(response.headers()) == Some(cluster_id)
 }
 
 /// The sender's member id.

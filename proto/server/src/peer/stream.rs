@@ -41,6 +41,11 @@ impl Channel {
             Channel::Messages => "message",
         }
     }
+
+    /// The path at which a member asks a peer for this channel.
+    pub(crate) fn path(self, reader: NodeId) -> String {
+        format!("/raft/stream/{}/{reader}", self.name())
+    }
 }
 
 /// An item of a channel.

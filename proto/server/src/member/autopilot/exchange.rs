@@ -15,7 +15,8 @@ use crate::telemetry::health;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use keel_core::autopilot::{
-    ClaimStage, Claims, Contest, Deployment, MemberSettings, MemberStage, Peers, Report, Running,
+    ClaimStage, Claims, Contest, Deployment, Fence, MemberSettings, MemberStage, Peers, Report,
+    Running,
 };
 use keel_core::members::Cluster;
 use keel_core::{Instant, NodeId};
@@ -73,6 +74,8 @@ pub(in crate::member) struct Exchange {
     pub(super) is_replaced: Cell<bool>,
     /// Whether it stops serving for another cluster.
     pub(super) has_yielded: Cell<bool>,
+    /// The fence for which it stops serving.
+    pub(super) fence: Cell<Option<Fence>>,
 }
 
 /// Where this member's report comes from.
@@ -128,6 +131,7 @@ impl Exchange {
             is_move_confirmed: Cell::new(false),
             is_replaced: Cell::new(false),
             has_yielded: Cell::new(false),
+            fence: Cell::new(None),
         }
     }
 

@@ -29,7 +29,7 @@ use super::config::{AutopilotConfig, Config};
 use super::links::SharedRoutes;
 use keel_core::NodeId;
 use keel_core::autopilot::{
-    Autopilot, DesiredMembership, MemberSettings, Peers, RecoveryWatch, Survey, Wait,
+    Autopilot, DesiredMembership, FenceWatch, MemberSettings, Peers, RecoveryWatch, Survey, Wait,
 };
 use keel_core::members::Cluster;
 use keel_core::rng::Rng;
@@ -47,6 +47,7 @@ pub(super) struct Pilot {
     surveyor: Surveyor,
     autopilot: Autopilot,
     recovery: RecoveryWatch,
+    fence: FenceWatch,
     /// That of the running member in its first survey.
     first_revision: Option<i64>,
     gate: ClientGate,
@@ -92,6 +93,7 @@ impl Pilot {
             first_revision: None,
             notice: "",
             recovery: RecoveryWatch::default(),
+            fence: FenceWatch::default(),
             logger: logger.clone(),
             settings,
         })

@@ -116,6 +116,9 @@ impl Pilot {
         let survey = self.survey(desired.as_ref()).await;
         let standing = self.recovery.judge(&survey);
         self.exchange.is_replaced.set(matches!(standing, Standing::Replaced(_)));
+        self.fence.observe(&survey, &self.surveyor.signs);
+        let fence = self.fence.upheld();
+        self.exchange.fence.set(fence);
         let (revision, status) = handle.revision_and_status();
         // A majority that has only started beside its recovery has no writes that the operator has not given up.
         let has_written = *self.first_revision.get_or_insert(revision) < revision;
@@ -128,7 +131,10 @@ impl Pilot {
                 }
                 None => match self.surveyor.signs.twin(status.id).filter(|it| it.is_proven) {
                     Some(twin) => &twin.url,
-                    None => return Some(survey),
+                    None => match fence.and_then(|it| it.url(&survey)) {
+                        Some(voter) => voter,
+                        None => return Some(survey),
+                    },
                 },
             },
             Standing::Contested(peer) => {
@@ -311,7 +317,7 @@ impl PilotEnd {
         Ok(())
     }
 
-    /// Tells the next start of another cluster, or of a recovery that an operator wants of this member.
+    /// Tells the next start of another cluster, of a fence, or of a recovery that an operator wants of this member.
     pub(in crate::member) fn finish(
         self,
         disk: &mut dyn Storage,
@@ -322,6 +328,9 @@ impl PilotEnd {
         }
         if self.exchange.has_yielded.get() {
             return record(disk, StartStage::Yielded);
+        }
+        if let Some(fence) = self.exchange.fence.get() {
+            return record(disk, StartStage::Fenced(fence));
         }
         if self.exchange.must_recover.get() {
             let at = self.exchange.host.time().unix().as_secs();

@@ -4,6 +4,8 @@ use super::process_mark::{ProcessMark, claim};
 use super::report::{REPORT_PATH, ReportJson};
 use super::{Exchange, PeerHost};
 use crate::member::links::member_list::{LIST_MAX, ask_on};
+use crate::peer::headers::{self, PeerIdentity};
+use crate::peer::stream::Channel;
 use futures_util::future::join_all;
 use http::{HeaderMap, Method, StatusCode};
 use keel_core::NodeId;
@@ -48,6 +50,8 @@ pub(super) struct SurveyAnswer {
     unreached: Peers,
     contest: Option<Contest>,
     mark: Option<ProcessMark>,
+    /// Whether it lacks the autopilot, and refuses the member that has asked as removed.
+    refuses_as_removed: bool,
 }
 
 impl SurveyAnswer {
@@ -142,8 +146,10 @@ impl Surveyor {
                     settings,
                     unreached,
                     contest,
+                    refuses_as_removed,
                     ..
                 }) => {
+                    self.signs.removed_by.extend(refuses_as_removed.then(|| url.clone()));
                     self.signs.callers.extend(unreached);
                     self.signs.contests.extend(contest);
                     self.copies.extend(copies.into_iter().filter(|copy| copy.url == url));
@@ -235,9 +241,9 @@ pub(super) async fn ask(
     let (status, mark) = (response.status(), ProcessMark::read(response.headers()));
     let body = read_response_body(response, LIST_MAX).await?;
     let answer = match status {
-        StatusCode::NOT_FOUND => {
-            let report = ask_without_autopilot(connection, url).await;
-            report.map(|report| SurveyAnswer {
+        StatusCode::NOT_FOUND => match ask_without_autopilot(connection, url).await {
+            Some(report) => Some(SurveyAnswer {
+                refuses_as_removed: refuses_as_removed(connection, &headers, &report).await?,
                 report,
                 activity: String::new(),
                 sickness: None,
@@ -247,8 +253,9 @@ pub(super) async fn ask(
                 unreached: Peers::new(),
                 contest: None,
                 mark,
-            })
-        }
+            }),
+            None => None,
+        },
         _ => parse(&body, url, mark),
     };
     answer.ok_or_else(|| io::Error::other("what answers there is not a member with this peer URL"))
@@ -263,6 +270,7 @@ fn parse(body: &[u8], url: &str, mark: Option<ProcessMark>) -> Option<SurveyAnsw
         unreached: json.unreached.clone(),
         contest: json.contest.clone().map(Contest::from),
         mark,
+        refuses_as_removed: false,
         report: json.report()?,
         activity,
         sickness,
@@ -278,4 +286,28 @@ async fn ask_without_autopilot(connection: &mut Connection, url: &str) -> Option
         cluster.members.iter().find(|(_, it)| it.peer_urls.iter().any(|it| it == url))?;
     let stage = MemberStage::Running(Running { id, cluster, ..Running::default() });
     Some(Report { declared: Peers::new(), stage })
+}
+
+/// Whether a member without the autopilot has removed the sender of these headers. Its list cannot tell: it also lacks
+/// a member whose addition it has not applied yet. etcd says so only when it refuses a stream.
+async fn refuses_as_removed(
+    connection: &mut Connection,
+    asker: &HeaderMap,
+    report: &Report,
+) -> io::Result<bool> {
+    let (Some(member), Some(Running { cluster, .. })) =
+        (headers::sender_id(asker), report.running())
+    else {
+        return Ok(false);
+    };
+    if headers::cluster(asker) != Some(cluster.id) || cluster.members.contains_key(&member) {
+        return Ok(false);
+    }
+    // Without a receiver the request opens no stream, and without URLs it introduces nobody.
+    let asker = PeerIdentity { cluster: cluster.id, member, peer_urls: [].into() };
+    let (path, headers) = (Channel::Messages.path(member), asker.request_headers(NodeId::NONE));
+    let response = connection.send(Method::GET, &path, headers, Body::empty()).await?;
+    let is_removed = headers::proves_removal(&response, cluster.id);
+    read_response_body(response, LIST_MAX).await?;
+    Ok(is_removed)
 }

@@ -48,7 +48,7 @@ pub(super) async fn listen<H: Host>(mut way: LinkContext<H>, channel: Channel) {
                 way.logger.warn("lost TCP streaming connection with remote peer", &fields);
                 (silence, pause) = (PeerActivity::after_stream(), REDIAL_DELAY);
             }
-            Ok((response, _)) if proves_removal(&response, way.me.cluster) => {
+            Ok((response, _)) if headers::proves_removal(&response, way.me.cluster) => {
                 if !std::mem::replace(&mut is_removal_reported, true) {
                     way.report_input(PeerInput::RemovedFromCluster).await;
                 }
@@ -79,12 +79,6 @@ pub(super) async fn listen<H: Host>(mut way: LinkContext<H>, channel: Channel) {
         way.report_input(PeerInput::Down { peer: way.peer }).await;
         way.time().sleep(pause).await;
     }
-}
-
-/// Whether a member of this cluster says that the reader was removed. The status alone proves nothing: any web
-/// server may have a peer's address for a while.
-fn proves_removal(response: &Response<Incoming>, cluster: u64) -> bool {
-    response.status() == StatusCode::GONE && headers::cluster(response.headers()) == Some(cluster)
 }
 
 /// The fields of etcd's lines about a stream, for which start scripts wait.
@@ -164,7 +158,7 @@ async fn open<H: Host>(
 ) -> io::Result<(Response<Incoming>, ConnectionTask)> {
     let url = way.url().ok_or(io::ErrorKind::NotFound)?;
     let (mut connection, mut life) = Connection::open_undriven(&way.host, &url).await?;
-    let path = format!("/raft/stream/{}/{}", channel.name(), way.me.member);
+    let path = channel.path(way.me.member);
     let headers = way.me.request_headers(way.peer);
     let answer = life.until(connection.send(Method::GET, &path, headers, Body::empty())).await?;
     Ok((answer, life))

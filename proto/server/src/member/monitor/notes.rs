@@ -409,7 +409,7 @@ impl Notes {
     /// A peer has refused a stream of a member that goes on.
     pub(in crate::member) fn refused_as_removed(&self) {
         self.logger
-            .warn("a peer says that this member was removed; a quorum must confirm that", &[]);
+            .warn("a peer says that this member was removed; the autopilot checks that", &[]);
     }
 
     fn leader_changed(&mut self, leader: NodeId, term: Term) {

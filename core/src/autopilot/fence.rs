@@ -1,0 +1,146 @@
+//! etcd's fence. `--force-new-cluster` keeps the cluster's id, and removes the other members without their votes. If they
+//! return, they are a quorum of their own, and only the survivor's word that they were removed stops them.
+//!
+//! So a member neither votes nor serves once a voter in its list keeps calling it removed, even while a leader counts
+//! on it. That voter must answer at its listed URL, under its id and the cluster's: a clone or a reused address must not
+//! stop a cluster. Silence takes nothing back. One word stops a member, but [proves](Standing) nothing about its files.
+
+use super::{Running, Signs, Standing, Survey, majority};
+use crate::types::NodeId;
+use alloc::string::String;
+use core::fmt;
+
+/// A voter's word that a member was removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fence {
+    /// The voter.
+    pub by: NodeId,
+    /// Whether the member had a leader although that voter had dropped a quorum of its list. Its files may then have
+    /// writes that nobody has given up, so they stay in place until the operator chooses.
+    pub has_forked: bool,
+}
+
+/// Follows what the voters say about a member, from one survey to the next.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FenceWatch {
+    /// That of the last survey.
+    heard: Option<Fence>,
+    /// One that was repeated, and not retracted since.
+    upheld: Option<Fence>,
+}
+
+/// What a fenced member waits for. Strings are peer URLs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FenceWait<'a> {
+    /// A live quorum may still confirm what this peer says.
+    Proof(&'a String),
+    /// Only the operator can give up the files.
+    Operator(&'a String),
+    /// The voter no longer answers.
+    Voter(&'a String),
+}
+
+impl FenceWatch {
+    /// That of a member whose directory has recorded a fence.
+    pub(crate) fn behind(fence: Fence) -> FenceWatch {
+        FenceWatch { heard: None, upheld: Some(fence) }
+    }
+
+    /// Takes in each survey.
+    pub fn observe(&mut self, survey: &Survey, signs: &Signs) {
+        let Some(own) = survey.own().running() else { return };
+        let repeated = self.heard.and_then(|last| {
+            let now = Fence::raised_by(last.by, survey, signs)?;
+            Some(Fence { has_forked: last.has_forked || now.has_forked, ..now })
+        });
+        self.heard = own.cluster.voters().find_map(|(id, _)| Fence::raised_by(id, survey, signs));
+        self.upheld = self.upheld.filter(|it| !it.is_lifted(survey, own)).or(repeated);
+    }
+
+    /// The fence for which a running member stops, and which its directory must record.
+    #[must_use]
+    pub fn upheld(&self) -> Option<Fence> {
+        self.upheld
+    }
+
+    /// That fence, or one that the next survey may uphold. A member does not start behind either.
+    pub(crate) fn suspected(&self) -> Option<Fence> {
+        self.upheld.or(self.heard)
+    }
+}
+
+impl Fence {
+    fn raised_by(by: NodeId, survey: &Survey, signs: &Signs) -> Option<Fence> {
+        let (own, (url, voter)) = (survey.own().running()?, listed_voter(survey, by)?);
+        // A member that has a leader misses few changes, and each of those removes one voter.
+        let dropped =
+            own.cluster.voters().filter(|(id, _)| !voter.cluster.members.contains_key(id));
+        let is_quorum = dropped.count() >= majority(own.cluster.voters().count());
+        (voter.cluster.removed.contains(&own.id) || signs.removed_by.contains(url))
+            .then_some(Fence { by, has_forked: is_quorum && own.leader != NodeId::NONE })
+    }
+
+    /// Whether the voter lists the member again. A record also outlasts a time without the autopilot, in which the
+    /// operator may have dropped that voter.
+    fn is_lifted(self, survey: &Survey, own: &Running) -> bool {
+        let lists_member = |(_, it): (_, &Running)| it.cluster.members.contains_key(&own.id);
+        self.url(survey).is_none() || listed_voter(survey, self.by).is_some_and(lists_member)
+    }
+
+    /// Where the member that has made the survey lists the voter.
+    #[must_use]
+    pub fn url(self, survey: &Survey) -> Option<&String> {
+        survey.own().running()?.cluster.members.get(&self.by)?.peer_urls.first()
+    }
+
+    /// The standing of the files behind this fence: it never lets their member run.
+    pub(crate) fn standing(self, survey: &Survey) -> Standing<'_> {
+        match (Standing::of(survey), self.url(survey)) {
+            (Standing::Confirmed | Standing::Undisputed, Some(url)) => Standing::Disputed(url),
+            (Standing::Removed(url) | Standing::Replaced(url), _) if self.has_forked => {
+                Standing::Disputed(url)
+            }
+            (standing, _) => standing,
+        }
+    }
+
+    /// What the member waits for while the peer at `url` disputes its files.
+    pub(crate) fn wait<'a>(self, survey: &Survey, url: &'a String) -> FenceWait<'a> {
+        let witness = survey.own().running().and_then(|own| survey.knows_removed(own.id));
+        match witness {
+            Some(_) if !self.has_forked => FenceWait::Proof(url),
+            None if listed_voter(survey, self.by).is_none() => FenceWait::Voter(url),
+            _ => FenceWait::Operator(url),
+        }
+    }
+}
+
+/// Another voter in the list of the member that has made the survey, if it answers where that list has it.
+fn listed_voter(survey: &Survey, id: NodeId) -> Option<(&String, &Running)> {
+    let own = survey.own().running().filter(|own| own.id != id)?;
+    let (_, listed) = own.cluster.voters().find(|(voter, _)| *voter == id)?;
+    survey.fellows(own).find(|(url, it)| it.id == id && listed.peer_urls.contains(url))
+}
+
+impl fmt::Display for FenceWait<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            FenceWait::Proof(url) => write!(
+                f,
+                "waiting for a quorum to confirm what {url} says: that this member was removed; start the other \
+                 members"
+            ),
+            FenceWait::Operator(url) => write!(
+                f,
+                "waiting for an operator: {url} has removed this member, as --force-new-cluster does; to join its \
+                 cluster, run it with the autopilot, stop the removed members, move their files away, and start \
+                 them on empty data directories"
+            ),
+            FenceWait::Voter(url) => write!(
+                f,
+                "waiting for {url}, which has said that this member was removed: start it; only if its data is \
+                 lost or unwanted, run `etcdctl autopilot recover`, at another survivor if there is one"
+            ),
+        }
+    }
+}
