@@ -138,6 +138,8 @@ fi\
 restart_service() {
   has_systemd || return 0
   systemctl daemon-reload
+  # Starts of the other server count towards systemd's limit, which would refuse the way back after a failure.
+  systemctl reset-failed etcd.service 2>/dev/null || true
   # The quorum may depend on the next host's installation. The timeout ends only the wait.
   timeout 90 deb-systemd-invoke restart etcd.service </dev/null || {
     [ $? = 124 ] && say "etcd.service is still importing its data or waiting for a quorum: see \`journalctl -u etcd\`"
