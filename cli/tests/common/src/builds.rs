@@ -4,9 +4,14 @@ use crate::tool::{Tool, ToolOutput};
 use crate::{command, files, kept_files, ours};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// The commit of the last release, 0.5.0.
 pub const LAST_RELEASE: &str = "2d497166cd5b370c812c037ce40e0c31bbdc99a1";
+
+/// Large dependencies that `cargo install` cannot take from the build of the tests, in which crates below them have more
+/// features. No test waits for their code.
+const COMPILED_AGAIN: [&str; 4] = ["clap_builder", "glommio", "object_store", "prost-reflect"];
 
 /// The root of this checkout.
 pub fn workspace() -> &'static Path {
@@ -35,7 +40,19 @@ pub fn install(repository: &Path, root: &Path, flags: &[&str]) {
     install.current_dir(&outside).args(["-n", "19", env!("CARGO"), "install", "keel-cli"]);
     install.arg(format!("--git=file://{}", repository.display())).args(flags);
     install.arg("--root").arg(root).arg("--target-dir").arg(&target);
+    hide_own_package(&mut install);
     ToolOutput::of(install.env("CARGO_INCREMENTAL", "0").args(profile_flags(folder))).ok();
+}
+
+/// Cargo describes a test's package in variables. The build script of `ring` watches those, so `ring` and all that needs
+/// it would be compiled again.
+fn hide_own_package(cargo: &mut Command) {
+    for (name, _) in std::env::vars_os() {
+        let begins = |prefix: &str| name.as_encoded_bytes().starts_with(prefix.as_bytes());
+        if ["CARGO_MANIFEST_", "CARGO_PKG_", "OUT_DIR"].into_iter().any(begins) {
+            cargo.env_remove(name);
+        }
+    }
 }
 
 /// Two test programs may need a directory at the same time: one builds there, and the other waits.
@@ -46,15 +63,17 @@ fn lock(dir: &Path) -> File {
     turn
 }
 
-/// The dependencies get the profile of the tests, in which they are built already. Our crates compile several times
-/// faster without optimisation.
+/// The dependencies get the profile of the tests, in which most are built already. The largest of the others, and our
+/// crates, compile several times faster without optimisation.
 fn profile_flags(folder: &str) -> Vec<String> {
     let profile = if folder == "debug" { "dev" } else { folder };
     let packages = files::read_to_string(workspace().join("Cargo.lock"));
-    let own =
-        packages.lines().filter_map(|line| line.strip_prefix("name = \"keel-")?.strip_suffix('"'));
-    let own = own.map(|name| format!("--config=profile.{profile}.package.keel-{name}.opt-level=0"));
-    own.chain([format!("--profile={profile}")]).collect()
+    let names =
+        packages.lines().filter_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'));
+    let unoptimised = names
+        .filter(|name| name.starts_with("keel-") || COMPILED_AGAIN.contains(name))
+        .map(|name| format!("--config=profile.{profile}.package.{name}.opt-level=0"));
+    unoptimised.chain([format!("--profile={profile}")]).collect()
 }
 
 /// Saves minutes: cargo takes from these what has the version, features and flags that it needs.
