@@ -212,7 +212,7 @@ fn nothing_breaks_replay() {
         "proto/process/src/entropy.rs",
         "sim/src/bin/keel-sim/explore.rs",
         "sim/src/bin/keel-sim/mutants.rs",
-        "sim/src/world/leaks.rs",
+        "sim/src/drivers/world/leaks.rs",
     ];
     let mut complaints = Vec::new();
     for source in sources() {
@@ -220,7 +220,7 @@ fn nothing_breaks_replay() {
         // The simulator has no TLS.
         let is_tls = source.path.starts_with("proto/tls/");
         // Runs on real processes are not replayed.
-        let is_real = source.path.starts_with("sim/src/real/");
+        let is_real = source.path.starts_with("sim/src/drivers/real/");
         if is_tls || is_real || !bound.iter().any(|room| source.path.starts_with(room)) {
             continue;
         }
@@ -309,10 +309,10 @@ fn unsafe_stands_only_where_the_log_is_mapped_and_around_the_ring() {
         "runtime-glommio/src/net.rs",
         "runtime-glommio/src/probe.rs",
         "runtime-glommio/src/reactor/rings.rs",
-        "sim/src/real/host/process.rs",
-        "sim/src/real/host/syncs.rs",
-        "sim/src/world/site/fork.rs",
-        "sim/src/world/site/search.rs",
+        "sim/src/drivers/real/host/process.rs",
+        "sim/src/drivers/real/host/syncs.rs",
+        "sim/src/drivers/world/site/fork.rs",
+        "sim/src/drivers/world/site/search.rs",
         "sim/src/bin/keel-sim/check.rs",
     ];
     let mut complaints = Vec::new();
@@ -339,18 +339,18 @@ fn nothing_that_is_planted_ships() {
     for source in sources() {
         let may = [
             "core/src/mutant.rs",
-            "sim/src/decoders/mod.rs",
-            "sim/src/mutants.rs",
+            "sim/src/search/decoders/mod.rs",
+            "sim/src/search/mutants.rs",
             "sim/src/bin/keel-sim/mutants.rs",
             "cli/tests/tidy.rs",
         ];
         if may.contains(&source.path.as_str()) {
             continue;
         }
-        // Asking for a mutant is harmless: in a release the answer is no.
+        // Naming a mutant is harmless, and so is asking for one: in a release the answer is no.
+        let is_harmless = |name| ["Mutant", "Mutation", "is_active"].contains(&name);
         let uses = lines_with(&source.shipped, "mutant::");
-        for (at, line) in uses.filter(|(_, line)| !line.ends_with("mutant::{Mutation, is_active};"))
-        {
+        for (at, line) in uses.filter(|(_, line)| !names_after(line, "mutant::").all(is_harmless)) {
             complaints.push(format!("{}:{at}: {}", source.path, line.trim()));
         }
     }
@@ -419,6 +419,37 @@ fn the_modules_of_a_member_import_one_way() {
         let named = names_after(&code, "crate::member::").chain(names_after(&code, &member));
         let upwards = named.filter(|name| !allowed.contains(name)).chain(hidden);
         complaints.extend(upwards.map(|name| format!("{} imports {name}", source.path)));
+    }
+    refuse(&complaints);
+}
+
+/// The rooms of the simulator, in the same way.
+const ROOMS: [&str; 9] =
+    ["language", "machine", "run", "judge", "clients", "drivers", "search", "page", "compat"];
+
+/// Each import names a room, and no re-export. A driver imports no other driver.
+#[test]
+fn the_rooms_of_the_simulator_import_one_way() {
+    let mut complaints = Vec::new();
+    for source in sources() {
+        let Some(path) = source.path.strip_prefix("sim/src/") else { continue };
+        if ["lib.rs", "fuzzer.rs"].contains(&path) || path.starts_with("bin/") {
+            continue;
+        }
+        let modules: Vec<_> =
+            path.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect();
+        let place = ROOMS.iter().position(|room| *room == modules[0]);
+        let allowed = &ROOMS[..=place.expect("each room has its place in the order")];
+        let code: String = lines_with(&source.shipped, "").map(|(_, line)| line).collect();
+        let (library, room) =
+            ("super::".repeat(modules.len()), "super::".repeat(modules.len() - 1));
+        let rooms = names_after(&code, "crate::").chain(names_after(&code, &library));
+        let mut upwards: Vec<_> = rooms.filter(|name| !allowed.contains(name)).collect();
+        if let ["drivers", driver, ..] = modules[..] {
+            let drivers = names_after(&code, "drivers::").chain(names_after(&code, &room));
+            upwards.extend(drivers.filter(|name| *name != driver));
+        }
+        complaints.extend(upwards.iter().map(|name| format!("{} imports {name}", source.path)));
     }
     refuse(&complaints);
 }

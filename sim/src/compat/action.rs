@@ -1,21 +1,21 @@
 //! The actions of version 0.2.0.
 
-use crate::scenario::{self, Rights, Target};
+use crate::language::{self, Rights, Target};
 use std::fmt;
 use std::time::Duration;
 
 macro_rules! frozen_actions {
     ($($name:ident $(($($argument:ident: $type:ty),+))? => $successor:ident,)+) => {
-        /// An action of a [`Plan`](super::Plan). Its successor is [`scenario::Action`].
+        /// An action of a [`Plan`](super::Plan). Its successor is [`language::Action`].
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub enum Action {
             $(
-                #[doc = concat!("[`scenario::Action::", stringify!($successor), "`].")]
+                #[doc = concat!("[`language::Action::", stringify!($successor), "`].")]
                 $name $(($($type),+))?,
             )+
         }
 
-        impl From<Action> for scenario::Action {
+        impl From<Action> for language::Action {
             fn from(action: Action) -> Self {
                 match action {
                     $(Action::$name $(($($argument),+))? => Self::$successor $(($($argument),+))?,)+
@@ -24,9 +24,9 @@ macro_rules! frozen_actions {
         }
 
         impl Action {
-            pub(super) fn of(action: scenario::Action) -> Option<Action> {
+            pub(super) fn of(action: language::Action) -> Option<Action> {
                 match action {
-                    $(scenario::Action::$successor $(($($argument),+))? => {
+                    $(language::Action::$successor $(($($argument),+))? => {
                         Some(Action::$name $(($($argument),+))?)
                     })+
                     _ => None,
@@ -87,14 +87,14 @@ impl Action {
     /// The first target, if the action has one.
     #[must_use]
     pub fn first_target(&self) -> Option<Target> {
-        scenario::Action::from(self.clone()).targets().next()
+        language::Action::from(self.clone()).targets().next()
     }
 }
 
 impl fmt::Display for Action {
     /// Prints the oldest spelling.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let action = scenario::Action::from(self.clone());
+        let action = language::Action::from(self.clone());
         f.write_str(&action.spelled(action.spellings().last().expect("each has a spelling")))
     }
 }

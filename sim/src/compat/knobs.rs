@@ -1,21 +1,21 @@
 //! The knobs of version 0.2.0.
 
-use crate::scenario::{self, Span};
+use crate::language::{self, Span};
 use std::fmt;
 use std::time::Duration;
 
 macro_rules! frozen_knobs {
     ($($name:literal, $field:ident: $kind:ident($type:ty) => $successor:ident,)+) => {
-        /// The parameters of a [`Plan`](super::Plan). Their successor is [`scenario::Knobs`].
+        /// The parameters of a [`Plan`](super::Plan). Their successor is [`language::Knobs`].
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct Knobs {
             $(
-                #[doc = concat!("[`scenario::Knobs::", stringify!($successor), "`].")]
+                #[doc = concat!("[`language::Knobs::", stringify!($successor), "`].")]
                 pub $field: $type,
             )+
         }
 
-        impl From<&Knobs> for scenario::Knobs {
+        impl From<&Knobs> for language::Knobs {
             fn from(knobs: &Knobs) -> Self {
                 Self { $($successor: knobs.$field,)+ ..Self::default() }
             }
@@ -25,7 +25,7 @@ macro_rules! frozen_knobs {
             /// The names of all knobs.
             pub const NAMES: [&'static str; 52] = [$($name),+];
 
-            pub(super) fn of(knobs: &scenario::Knobs) -> Knobs {
+            pub(super) fn of(knobs: &language::Knobs) -> Knobs {
                 Knobs { $($field: knobs.$successor,)+ }
             }
 
@@ -105,7 +105,7 @@ pub enum KnobRef<'a> {
 
 impl Default for Knobs {
     fn default() -> Knobs {
-        Knobs::of(&scenario::Knobs::default())
+        Knobs::of(&language::Knobs::default())
     }
 }
 
@@ -113,7 +113,7 @@ impl Knobs {
     /// The seed of the network's randomness.
     #[must_use]
     pub fn network_seed(&self) -> u64 {
-        scenario::Knobs::from(self).network_seed()
+        language::Knobs::from(self).network_seed()
     }
 
     /// Sets a knob to a value in the syntax of scenarios.
@@ -123,7 +123,7 @@ impl Knobs {
     /// If there is no such knob, or the value is not valid.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         self.knob_mut(name).ok_or_else(|| format!("unknown knob {name:?}"))?;
-        let mut knobs = scenario::Knobs::from(&*self);
+        let mut knobs = language::Knobs::from(&*self);
         knobs.set(name, value)?;
         *self = Knobs::of(&knobs);
         Ok(())

@@ -1,22 +1,22 @@
-//! The types of version 0.2.0 that cannot grow, and the functions that take or return them. Each
-//! converts to its successor; the simulator itself uses none of them.
+//! The released paths, the types of version 0.2.0 that cannot grow, and the functions that take or return those.
+//! Each type converts to its successor; the simulator itself uses none of them.
 
 mod action;
 mod knobs;
 pub(crate) mod mutants;
+pub(crate) mod paths;
 mod plan;
 
 pub use action::Action;
 pub use knobs::{KnobRef, Knobs};
 pub use plan::{Plan, PlanError};
 
-use crate::coverage::Coverage;
-use crate::explore::SeedOutcome;
-use crate::invariants::{Violation, bounds};
-use crate::report::Report;
-use crate::scenario::{Level, Scenario, ScenarioFile};
-use crate::walk::{ProcessRecording, Timeline};
-use crate::world::Leak;
+use crate::drivers::walk::ProcessRecording;
+use crate::drivers::world::Leak;
+use crate::judge::invariants::bounds;
+use crate::language::{Level, Scenario, ScenarioFile};
+use crate::run::{Coverage, Report, Timeline, Violation};
+use crate::search::explore::SeedOutcome;
 use std::time::Duration;
 
 /// The result of a run. Its successor is [`Report`].
@@ -95,37 +95,37 @@ pub fn run_filmed(plan: &Plan) -> (Verdict, Timeline) {
 /// Runs a plan on the level `core`.
 #[must_use]
 pub fn walk(plan: &Plan) -> Verdict {
-    crate::walk::run(&plan.into()).into()
+    crate::drivers::walk::run(&plan.into()).into()
 }
 
 /// Runs a plan on the level `core`, and records its timeline.
 #[must_use]
 pub fn walk_filmed(plan: &Plan) -> (Verdict, Timeline) {
-    with_verdict(crate::walk::run_with_timeline(&plan.into()))
+    with_verdict(crate::drivers::walk::run_with_timeline(&plan.into()))
 }
 
 /// Runs a plan on the level `core`, and records the inputs of each process of each member.
 #[must_use]
 pub fn walk_recorded(plan: &Plan) -> (Verdict, Vec<ProcessRecording>) {
-    with_verdict(crate::walk::run_recorded(&plan.into()))
+    with_verdict(crate::drivers::walk::run_recorded(&plan.into()))
 }
 
 /// Runs a plan on whole servers.
 #[must_use]
 pub fn world(plan: &Plan) -> Verdict {
-    crate::world::run(&plan.into()).into()
+    crate::drivers::world::run(&plan.into()).into()
 }
 
 /// Runs a plan on whole servers, and records its timeline.
 #[must_use]
 pub fn world_filmed(plan: &Plan) -> (Verdict, Timeline) {
-    with_verdict(crate::world::run_with_timeline(&plan.into()))
+    with_verdict(crate::drivers::world::run_with_timeline(&plan.into()))
 }
 
 /// Runs a plan on whole servers twice, and checks that both runs are equal.
 #[must_use]
 pub fn world_twice(plan: &Plan, leak: Option<Leak>) -> Verdict {
-    crate::world::run_twice(&plan.into(), leak).into()
+    crate::drivers::world::run_twice(&plan.into(), leak).into()
 }
 
 /// [`Scenario::random`], without the knobs and actions that a plan lacks.
@@ -133,7 +133,7 @@ pub fn world_twice(plan: &Plan, leak: Option<Leak>) -> Verdict {
 pub fn draw(level: Level, seed: u64) -> Plan {
     Plan::of(match level {
         // Nothing would be left of primitive steps.
-        Level::Autopilot => crate::nemesis::autopilot::draw(seed),
+        Level::Autopilot => crate::search::nemesis::autopilot::draw(seed),
         Level::Core | Level::World => Scenario::random(level, seed),
     })
 }
@@ -147,7 +147,7 @@ pub fn failing_plan(level: Level, outcome: &SeedOutcome) -> Plan {
 /// The violated invariant, or `panic` for a failed assertion; `None` if the plan passes.
 #[must_use]
 pub fn failure(plan: &Plan) -> Option<String> {
-    crate::shrink::violation(&plan.into()).map(|violation| violation.invariant.to_owned())
+    crate::search::shrink::violation(&plan.into()).map(|violation| violation.invariant.to_owned())
 }
 
 /// [`Scenario::shrink`] for a plan.
@@ -159,10 +159,10 @@ pub fn shrink(plan: &Plan, mut tried: impl FnMut(&Plan)) -> Result<Plan, &'stati
     Scenario::from(plan).shrink(|candidate| tried(&Plan::of(candidate.clone()))).map(Plan::of)
 }
 
-/// [`page`](crate::picture::page) for a plan.
+/// [`page`](crate::page::picture::page) for a plan.
 #[must_use]
 pub fn html(plan: &Plan, verdict: &Verdict, timeline: &Timeline) -> String {
-    crate::picture::page(&plan.into(), &verdict.clone().into(), timeline)
+    crate::page::picture::page(&plan.into(), &verdict.clone().into(), timeline)
 }
 
 /// Checks at the end of a run how many log entries a member has in memory.

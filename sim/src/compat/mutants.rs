@@ -1,7 +1,9 @@
 //! Mutation testing with the mutants of version 0.2.0.
 
 use super::Plan;
-use crate::mutants::{self, Detection, Mutant, Mutation, Trail};
+use crate::language::mutant_named;
+use crate::search::mutants::{self, Detection, Trail};
+use keel_core::mutant::{Mutant, Mutation};
 use std::fmt;
 
 /// The result of the search for a mutant. Its successor is [`Detection`].
@@ -46,13 +48,13 @@ pub fn equivalent(mutant: Mutant) -> Option<&'static str> {
     mutants::why_harmless(mutant.into())
 }
 
-/// See [`by_name`](mutants::by_name).
+/// See [`by_name`](mutant_named).
 ///
 /// # Errors
 ///
 /// If there is no such mutant.
 pub fn named(name: &str) -> Result<Mutant, String> {
-    released(mutants::by_name(name)?).ok_or_else(|| format!("unknown mutant {name:?}"))
+    released(mutant_named(name)?).ok_or_else(|| format!("unknown mutant {name:?}"))
 }
 
 /// See [`select`](mutants::select).

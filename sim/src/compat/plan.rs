@@ -1,9 +1,8 @@
 //! The scenarios of version 0.2.0.
 
 use super::{Action, Knobs};
-use crate::coverage::CoveragePoint;
-use crate::mutants::Mutant;
-use crate::scenario::{self, Expect, Level, Scenario, ScenarioFile, Span};
+use crate::language::{self, CoveragePoint, Expect, Level, Scenario, ScenarioFile, Span};
+use keel_core::mutant::Mutant;
 use std::fmt;
 use std::time::Duration;
 use thiserror::Error;
@@ -78,7 +77,7 @@ impl From<&Plan> for Scenario {
     fn from(plan: &Plan) -> Scenario {
         let Plan { why, level, knobs, actions, reach, guards, expect } = plan.clone();
         let actions = actions.into_iter().map(|(at, action)| (at, action.into())).collect();
-        let empty = Scenario::without_actions(scenario::Knobs::from(&knobs));
+        let empty = Scenario::without_actions(language::Knobs::from(&knobs));
         Scenario { why, level, actions, reach, guards: guards.map(Into::into), expect, ..empty }
     }
 }
@@ -101,6 +100,23 @@ impl fmt::Display for Plan {
         match &self.expect {
             Expect::Ok => writeln!(f, "expect ok"),
             Expect::Broken(oracle) => writeln!(f, "expect broken {oracle}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_keeps_its_released_spelling_and_drops_nothing_silently() {
+        let text = "# Why.\nmembers 5\npatience 8s\ndrop 5\nat 2s mute leader to others\n\
+                at 2500ms trip n2 3\nreach log-cut\nguards Canary\nexpect broken durable\n";
+        let (plan, events) = Plan::parse(&format!("{text}---\nthis\n")).expect("it is valid");
+        assert_eq!((plan.to_string().as_str(), events.as_str()), (text, "this\n"));
+        assert_eq!(Ok(Scenario::from(&plan)), Scenario::parse(text));
+        for newer in ["at 1s hang-disk n1", "value-size 9", "expect gap <= 1s"] {
+            assert!(Plan::parse(newer).is_err(), "{newer}");
         }
     }
 }

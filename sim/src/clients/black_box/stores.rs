@@ -1,0 +1,78 @@
+//! What the members hold at the end of a run.
+
+use super::BlackBox;
+use crate::clients::grpc::{Connection, origin};
+use crate::machine::member::name;
+use crate::run::history::Call;
+use bytes::Bytes;
+use keel_wire::messages::pb::etcdserverpb as pb;
+use keel_wire::messages::pb::mvccpb::KeyValue;
+use pb::kv_client::KvClient;
+use pb::maintenance_client::MaintenanceClient;
+use tonic::Status;
+
+/// Keys in one response, so that it fits a small memory budget.
+const PAGE_KEYS: i64 = 32;
+
+/// What a member holds in the end.
+#[derive(Debug, Default)]
+pub(crate) struct FinalStore {
+    pub(super) member: usize,
+    pub(super) revision: i64,
+    pub(super) kvs: Vec<KeyValue>,
+    /// The compacted revision, and the hash of the history since. Learners do not tell them.
+    pub(super) hash: Option<(i64, u32)>,
+}
+
+pub(super) fn check_convergence(stores: &[FinalStore], witnessed: i64) -> Result<(), String> {
+    let newest = stores.iter().map(|store| store.revision).max().unwrap_or_default();
+    if let Some(behind) = stores.iter().find(|store| store.revision < newest) {
+        return Err(format!("{} has not reached revision {newest}", name(behind.member)));
+    }
+    if witnessed < newest {
+        return Err(format!("no watch has received revision {newest}"));
+    }
+    let hashes: Vec<_> = stores.iter().filter_map(|store| store.hash).collect();
+    if hashes.iter().any(|hash| *hash != hashes[0]) {
+        return Err(format!("the members' compacted revisions and hashes differ: {hashes:?}"));
+    }
+    Ok(())
+}
+
+pub(super) async fn read_store(
+    access: &impl BlackBox,
+    member: usize,
+    is_voter: bool,
+) -> Result<FinalStore, Status> {
+    let mut store = FinalStore { member, ..FinalStore::default() };
+    if is_voter {
+        // This write needs a commit, makes no revision, and is allowed beyond the quota.
+        access.call(member, &Call::Delete { key: String::from("probe") }).await?;
+        let request = pb::HashKvRequest { revision: 0 };
+        let send = async |it| MaintenanceClient::with_origin(it, origin()).hash_kv(request).await;
+        let hash = access.request(member, send).await?.into_inner();
+        store.hash = Some((hash.compact_revision, hash.hash));
+    }
+    while access.request(member, async |it| read_page(it, &mut store).await).await? {}
+    Ok(store)
+}
+
+/// Reads further keys, at the revision of the first ones. Returns whether more are left.
+async fn read_page(connection: Connection, store: &mut FinalStore) -> Result<bool, Status> {
+    let last = store.kvs.last().map_or(&[][..], |kv| &kv.key);
+    let request = pb::RangeRequest {
+        key: [last, b"\0"].concat().into(),
+        range_end: Bytes::from_static(b"\0"),
+        limit: PAGE_KEYS,
+        revision: store.revision,
+        serializable: true,
+        ..Default::default()
+    };
+    let mut kv = KvClient::with_origin(connection, origin()).max_decoding_message_size(usize::MAX);
+    let page = kv.range(request).await?.into_inner();
+    if store.revision == 0 {
+        store.revision = page.header.unwrap_or_default().revision;
+    }
+    store.kvs.extend(page.kvs);
+    Ok(page.more)
+}

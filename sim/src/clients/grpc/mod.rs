@@ -1,0 +1,74 @@
+//! A scenario's clients over gRPC, for simulated servers and real ones. They run on tokio's time, in
+//! a `LocalSet`, and reach everything else through a [`Testbed`].
+
+mod call;
+mod connection;
+mod load;
+mod session;
+pub(crate) mod watch;
+
+pub(crate) use call::{bounded, origin, refusal, send_call};
+pub(crate) use connection::Connection;
+pub(crate) use load::{LoadClient, QUIET_SUCCESSES, Workload};
+pub(crate) use session::run_session;
+
+use crate::judge::availability::Monitor;
+use crate::language::Knobs;
+use crate::run::history::{History, Outcome};
+use keel_core::Instant;
+use std::cell::RefCell;
+use std::io;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// The cluster under test, and the records of its run.
+pub(crate) trait Testbed {
+    type Stream: AsyncRead + AsyncWrite + Unpin + 'static;
+
+    /// The interval and the timeout of HTTP/2 pings during calls. etcd hangs up on a client that pings often.
+    const KEEPALIVE: Option<Duration>;
+
+    /// Connects to the client port of a member, counted from zero.
+    async fn dial(&self, member: usize) -> io::Result<Self::Stream>;
+
+    /// The members to which clients send requests: at least one, in ascending order.
+    fn endpoints(&self) -> Vec<usize>;
+
+    /// Those that the client or session with this number knows.
+    fn endpoints_of(&self, client: usize) -> Vec<usize> {
+        let all = self.endpoints();
+        if self.knobs().one_endpoint > 0 { vec![all[client % all.len()]] } else { all }
+    }
+
+    fn endpoint_after(&self, client: usize, member: usize) -> usize {
+        let endpoints = self.endpoints_of(client);
+        endpoints.iter().copied().find(|next| *next > member).unwrap_or(endpoints[0])
+    }
+
+    /// Whether a balancer behind [`Testbed::dial`] chooses the member.
+    fn is_balanced(&self) -> bool {
+        false
+    }
+
+    /// The time since the scenario's `0s`.
+    fn now(&self) -> Instant;
+
+    /// Whether the faults have ended, and the cluster is to recover.
+    fn is_quiescent(&self) -> bool;
+
+    fn knobs(&self) -> &Knobs;
+
+    fn monitor(&self) -> &RefCell<Monitor>;
+
+    fn history(&self) -> &RefCell<History>;
+
+    fn workload(&self) -> &Workload;
+
+    /// An operation of the history is sent to a member.
+    fn on_send(&self, _operation: usize, _member: usize) {}
+
+    /// Records the outcome of an operation.
+    fn on_outcome(&self, operation: usize, outcome: Outcome) {
+        self.history().borrow_mut().end(operation, self.now(), outcome);
+    }
+}

@@ -1,0 +1,223 @@
+//! Scenarios of crashes and partitions on turmoil's own network, as a check of the world's model of TCP against one
+//! that others wrote.
+//!
+//! The clients' histories and the recovery are checked. Availability is not: turmoil never resends a lost packet, so
+//! a connection stays dead after a partition until a timeout ends it.
+
+mod access;
+
+use crate::clients::black_box::{BlackBoxLoad, FinalStore, LoadAccess, POLL_INTERVAL};
+use crate::clients::grpc::Testbed;
+use crate::language::{Action, Knobs, Scenario, Target};
+use crate::machine::faults::{Faults, ResolvedAction};
+use crate::machine::member::{self, name};
+use crate::run::Violation;
+use access::TurmoilAccess;
+use keel_core::Instant;
+use keel_host::BoxedTask;
+use keel_turmoil::Cluster;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// The host of the load.
+const CLIENTS: &str = "clients";
+/// turmoil's step, and its shortest latency.
+const STEP: Duration = Duration::from_millis(1);
+/// The packets in flight on one connection, and the backlog of a port, at which all clients may connect at once.
+const TCP_CAPACITY: usize = 4096;
+
+/// Whether turmoil has all that a scenario of whole servers needs.
+#[must_use]
+pub fn supports(scenario: &Scenario) -> bool {
+    supported_knobs(&scenario.knobs) == scenario.knobs
+        && scenario.actions.iter().all(|(_, action)| is_supported(action))
+}
+
+/// The same scenario without what turmoil lacks.
+pub(crate) fn restricted(mut scenario: Scenario) -> Scenario {
+    scenario.knobs = supported_knobs(&scenario.knobs);
+    scenario.actions.retain(|(_, action)| is_supported(action));
+    scenario
+}
+
+fn supported_knobs(knobs: &Knobs) -> Knobs {
+    Knobs {
+        spare: 0,
+        naive: 0,
+        holders: 0,
+        redirect: 1,
+        write_back: 0,
+        skew: 0,
+        proxy: 0,
+        rollback: 0,
+        flags: 0,
+        shards: 1,
+        ..knobs.clone()
+    }
+}
+
+fn is_supported(action: &Action) -> bool {
+    matches!(
+        action,
+        Action::Kill(_)
+            | Action::PowerOff(_)
+            | Action::Start(_)
+            | Action::Cut(..)
+            | Action::CutOneWay(..)
+            | Action::Reconnect(..)
+            | Action::Hold(..)
+            | Action::Release
+            | Action::BlockClients(_)
+            | Action::IsolateForever(_)
+            | Action::Heal
+    )
+}
+
+/// Runs a scenario that turmoil [`supports`].
+///
+/// # Errors
+///
+/// The violated invariant.
+pub fn run(scenario: &Scenario) -> Result<(), Violation> {
+    assert!(supports(scenario), "turmoil lacks a knob or an action of this scenario");
+    let (mut run, knobs) = (TurmoilRun::new(scenario), &scenario.knobs);
+    let load = run.start_load();
+    for (time, action) in &scenario.actions {
+        run.run_until(*time.min(&knobs.run))?;
+        run.perform(action);
+    }
+    run.run_until(knobs.run)?;
+    run.end_faults();
+    let stores = run.recover(Rc::clone(&load));
+    load.check(run.access.history.take(), stores, !knobs.retention.is_zero())
+}
+
+struct TurmoilRun {
+    sim: turmoil::Sim<'static>,
+    cluster: Cluster,
+    access: Rc<TurmoilAccess>,
+}
+
+impl TurmoilRun {
+    fn new(scenario: &Scenario) -> TurmoilRun {
+        let knobs = &scenario.knobs;
+        let mut sim = turmoil::Builder::new()
+            .rng_seed(knobs.network_seed())
+            .simulation_duration(Duration::MAX)
+            .tcp_capacity(TCP_CAPACITY)
+            .min_message_latency(STEP)
+            // turmoil's mean is a fifth of this range.
+            .max_message_latency(STEP + knobs.delay * 5)
+            .build();
+        let cluster = Cluster::builder((0..knobs.machines()).map(name))
+            .seed(knobs.seed)
+            .sync_time(knobs.sync)
+            .configure(|at, config| with_knobs(config, at, knobs))
+            .add_to(&mut sim);
+        TurmoilRun { sim, cluster, access: Rc::new(TurmoilAccess::new(scenario)) }
+    }
+
+    fn start_load(&mut self) -> Rc<BlackBoxLoad> {
+        let [clients, sessions, watchers] = [&self.access; 3].map(Rc::clone);
+        let (load, tasks) = BlackBoxLoad::new(&LoadAccess { clients, sessions, watchers });
+        self.sim.client(CLIENTS, run_tasks(tasks));
+        self.sim.client("witness", run_tasks(load.witnesses(&self.access)));
+        Rc::new(load)
+    }
+
+    fn run_until(&mut self, time: Duration) -> Result<(), Violation> {
+        while self.sim.elapsed() < time {
+            self.sim.step().map_err(|error| Violation::new("assertion", error.to_string()))?;
+            self.access.now.set(Instant(0).after(self.sim.elapsed()));
+            self.access.violation.get().cloned().map_or(Ok(()), Err)?;
+        }
+        Ok(())
+    }
+
+    fn perform(&mut self, action: &Action) {
+        let (access, members) = (&self.access, self.access.knobs.machines());
+        let leader = (0..members).find(|at| self.cluster.leader() == Some(&name(*at)));
+        let resolve = |target: Target| target.resolve(members, leader, |at| access.runs(at));
+        let resolved = ResolvedAction::new(action, resolve);
+        access.monitor.borrow_mut().on_action(access.now(), &resolved);
+        self.apply_faults();
+    }
+
+    fn end_faults(&mut self) {
+        self.access.is_quiescent.set(true);
+        self.access.monitor.borrow_mut().end_faults();
+        self.apply_faults();
+    }
+
+    /// Makes turmoil's hosts and links what the record of the faults says.
+    fn apply_faults(&mut self) {
+        let faults = self.access.monitor.borrow().faults().clone();
+        for at in 0..self.access.knobs.machines() {
+            let member = faults.member(at);
+            if member.may_be_down {
+                self.sim.crash(name(at));
+            } else if !self.sim.is_host_running(name(at)) {
+                self.sim.bounce(name(at));
+            }
+            match member.blocks_clients || member.is_isolated {
+                true => self.sim.partition(CLIENTS, name(at)),
+                false => self.sim.repair(CLIENTS, name(at)),
+            }
+            (0..at).for_each(|other| self.apply_link_faults(&faults, at, other));
+        }
+    }
+
+    fn apply_link_faults(&self, faults: &Faults, one: usize, other: usize) {
+        match faults.link(one, other).is_held {
+            true => self.sim.hold(name(one), name(other)),
+            false => self.sim.release(name(one), name(other)),
+        }
+        let is_isolated = faults.member(one).is_isolated || faults.member(other).is_isolated;
+        for (from, to) in [(one, other), (other, one)] {
+            if is_isolated || faults.link(from, to).is_cut {
+                self.sim.partition_oneway(name(from), name(to));
+            }
+        }
+    }
+
+    fn recover(&mut self, load: Rc<BlackBoxLoad>) -> Result<Vec<FinalStore>, Violation> {
+        let (access, (reply, mut result)) = (Rc::clone(&self.access), oneshot::channel());
+        let deadline = access.now().after(BlackBoxLoad::recovery_time(&access.knobs));
+        self.sim.client("operator", async move {
+            loop {
+                let stores = load.recovered_stores(&access, &access.endpoints(), |_| true).await;
+                if stores.is_ok() || access.now() > deadline {
+                    return reply.send(stores).map_err(|_| "the run has ended".into());
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        });
+        loop {
+            self.run_until(self.sim.elapsed() + STEP)?;
+            if let Ok(stores) = result.try_recv() {
+                return stores.map_err(|why| Violation::new("liveness", why));
+            }
+        }
+    }
+}
+
+fn with_knobs(mut config: keel_server::Config, at: usize, knobs: &Knobs) -> keel_server::Config {
+    let keel_core::Config { id, cluster_id, .. } = config.node;
+    config.node = keel_core::Config { id, cluster_id, ..member::config(at, knobs) };
+    config.compaction_pace = member::compaction_pace(knobs);
+    config.files.segment_bytes = knobs.segment;
+    config.limits = member::limits_of_start(at, 0, knobs);
+    config.with_leader_priority(knobs.leader_priority(at))
+}
+
+/// The software of a host. A panic of a task fails the run.
+async fn run_tasks(tasks: Vec<BoxedTask>) -> turmoil::Result {
+    let mut running = tokio::task::JoinSet::new();
+    for task in tasks {
+        running.spawn_local(task);
+    }
+    running.join_all().await;
+    // The connections of clients that have finished must still close.
+    std::future::pending().await
+}

@@ -1,0 +1,220 @@
+//! A member's disk and clock, and the memory of its process.
+
+use super::archive::Archiver;
+use super::disk::LastCommit;
+use super::oracle::{OwnAlarm, StepTimes};
+use super::recorder::RecordedNode;
+use super::repair::RepairProgress;
+use super::serve::PendingRequest;
+use crate::judge::invariants::durability::Promises;
+use crate::judge::invariants::memory::UnwrittenChanges;
+use crate::judge::invariants::quorum::Durable;
+use crate::judge::invariants::space::SpaceBudget;
+use crate::judge::invariants::tickets::OpenTickets;
+use crate::judge::invariants::tokens::IssuedTokens;
+use crate::language::Knobs;
+use crate::machine::clock::Clock;
+use crate::machine::device::{Device, Fault};
+use crate::machine::membership::MembershipState;
+use crate::machine::random::Random;
+use keel_core::auth::Tokens;
+use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::limits::WATCH_STEP_MAX;
+use keel_core::watch::{self, Hub};
+use keel_core::{Instant, NodeId, Planner, Resources, Term, Ticket, View};
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+/// How long an unused token stays valid.
+const TOKEN_TTL: Duration = Duration::from_secs(1);
+
+/// A member, whether its process runs or not.
+pub(super) struct Member {
+    pub(super) device: Device,
+    /// A copy of the device from [`Action::CopyDisk`](crate::language::Action::CopyDisk).
+    pub(super) saved_device: Option<Device>,
+    pub(super) promises: Promises,
+    /// The log that is durable on its disk.
+    pub(super) durable: Durable,
+    pub(super) running_process: Option<Box<Process>>,
+    /// The number of starts.
+    pub(super) boot: u64,
+    /// Whether it runs an older release: see [`Knobs::old`].
+    pub(super) old: bool,
+    pub(super) is_monitored: bool,
+    /// The version of its last start.
+    pub(super) version: String,
+    pub(super) issued_tokens: IssuedTokens,
+    pub(super) membership: MembershipState,
+    /// Whether its removal was requested.
+    pub(super) removal_requested: bool,
+    /// Disconnected until the end.
+    pub(super) abandoned: bool,
+    /// The process is suspended until then.
+    pub(super) suspended_until: Instant,
+    /// Whether clients cannot reach it.
+    pub(super) hidden: bool,
+    /// The power fails at the n-th disk operation from now.
+    pub(super) power_loss_in: Option<u64>,
+    /// A bit will be flipped before the next start.
+    pub(super) rot_due: bool,
+    /// A bit was flipped, and any start may find it.
+    pub(super) rotten: bool,
+    /// The progress of its repair, if its disk is damaged.
+    pub(super) repair: Option<RepairProgress>,
+    pub(super) clock: Clock,
+}
+
+/// The memory of a process.
+pub(super) struct Process {
+    pub(super) node: RecordedNode,
+    pub(super) hub: Hub,
+    /// The state after its last applied batch.
+    pub(super) published: View,
+    /// The pending requests.
+    pub(super) pending_requests: OpenTickets<PendingRequest>,
+    /// The requests that their clients have canceled. A reply may have been on its way.
+    pub(super) canceled: BTreeSet<Ticket>,
+    pub(super) tokens: Tokens,
+    pub(super) space: SpaceBudget,
+    pub(super) unwritten: UnwrittenChanges,
+    /// Whether it has proposed its NOSPACE alarm in this turn.
+    pub(super) has_raised_alarm: bool,
+    pub(super) own_alarm: OwnAlarm,
+    pub(super) steps: StepTimes,
+    /// The term that it leads, as of its last note.
+    pub(super) led: Option<Term>,
+    /// When it last had contact with a peer, or had no need to.
+    pub(super) last_contact: Instant,
+    /// Whether the end of the driver's turn is scheduled.
+    pub(super) is_in_turn: bool,
+    pub(super) planner: Planner,
+    /// Whether the planner has had new input since it last had nothing to do.
+    pub(super) planner_has_input: bool,
+    pub(super) log: Option<PlanInFlight>,
+    pub(super) bulk: Option<PlanInFlight>,
+    /// The newest commit, until its seal was checked.
+    pub(super) last_commit: Option<LastCommit>,
+    /// The time for which the timer is set.
+    pub(super) wake: Option<Instant>,
+    /// Writes the archive, if there is one.
+    pub(super) archiver: Option<Archiver>,
+    /// Why the process ends.
+    pub(super) end: Option<ProcessEnd>,
+}
+
+/// Why a process ends by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ProcessEnd {
+    /// The power failed.
+    Power,
+    /// The disk failed.
+    Disk(Fault),
+    /// The member was removed from the cluster.
+    Leave,
+}
+
+/// A plan that the disk is carrying out.
+pub(super) struct PlanInFlight {
+    pub(super) plan: u64,
+    pub(super) ops: VecDeque<DiskOp>,
+    /// The file and the offset of the write with which it ends, if it syncs that.
+    pub(super) synced_write: Option<(File, u64)>,
+}
+
+impl Process {
+    pub(super) fn new(
+        node: RecordedNode,
+        planner: Planner,
+        space: SpaceBudget,
+        resources: Resources,
+    ) -> Process {
+        let view = node.view();
+        // The second member's steps are so small that transactions are too large for them.
+        let step_limit = if node.status().id == NodeId(2) { 3 } else { WATCH_STEP_MAX };
+        let hub = Hub::new(hub(step_limit), view.clone()).with_step_limit(step_limit);
+        let (asked, log, bulk, wake, end) = (OpenTickets::default(), None, None, None, None);
+        Process {
+            node,
+            hub,
+            published: view,
+            pending_requests: asked,
+            canceled: BTreeSet::new(),
+            tokens: Tokens::new(TOKEN_TTL),
+            space,
+            unwritten: UnwrittenChanges::new(resources),
+            has_raised_alarm: false,
+            own_alarm: OwnAlarm::default(),
+            steps: StepTimes::default(),
+            led: None,
+            last_contact: Instant(0),
+            is_in_turn: false,
+            planner,
+            planner_has_input: true,
+            last_commit: None,
+            log,
+            bulk,
+            wake,
+            archiver: None,
+            end,
+        }
+    }
+
+    pub(super) fn flight(&mut self, lane: Lane) -> &mut Option<PlanInFlight> {
+        match lane {
+            Lane::Log => &mut self.log,
+            Lane::Bulk => &mut self.bulk,
+        }
+    }
+}
+
+impl Member {
+    pub(super) fn new(at: usize, knobs: &Knobs) -> Member {
+        let mut clocks = Random::stream(knobs.seed, &format!("clock {at}"));
+        Member {
+            device: Device::default(),
+            saved_device: None,
+            promises: Promises::default(),
+            durable: Durable::default(),
+            running_process: None,
+            boot: 0,
+            old: false,
+            is_monitored: false,
+            version: String::new(),
+            issued_tokens: IssuedTokens::default(),
+            membership: if (at as u64) < knobs.members {
+                MembershipState::In
+            } else {
+                MembershipState::NeverStarted
+            },
+            removal_requested: false,
+            abandoned: false,
+            suspended_until: Instant(0),
+            hidden: false,
+            power_loss_in: None,
+            rot_due: false,
+            rotten: false,
+            repair: None,
+            clock: Clock::new(clocks.between(1000 - knobs.skew, 1000 + knobs.skew)),
+        }
+    }
+
+    /// Counts a disk operation. Returns whether the power fails during it.
+    pub(super) fn count_disk_op(&mut self) -> bool {
+        let Some(left) = &mut self.power_loss_in else { return false };
+        *left -= 1;
+        self.power_loss_in.take_if(|left| *left == 0).is_some()
+    }
+}
+
+/// A hub with small limits, so that fragments, catch-up and waiting also occur in a small store.
+fn hub(step_limit: usize) -> watch::HubConfig {
+    watch::HubConfig {
+        progress_interval: Duration::from_millis(500),
+        fragment_bytes: 64,
+        answer_bytes: 512,
+        scan_max: if step_limit < WATCH_STEP_MAX { 2 } else { 8 },
+        catch_up_max: 2,
+        ..watch::HubConfig::default()
+    }
+}

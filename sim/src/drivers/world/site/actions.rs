@@ -1,0 +1,168 @@
+//! Carries out the operator's actions.
+
+use super::Site;
+use super::layout::{HostSetup, Tenant};
+use super::records::VolumeRecord;
+use crate::drivers::world::net::{PEERS, WorldNet};
+use crate::language::Action;
+use crate::machine::device::Device;
+use crate::machine::member::{CLUSTER, id, name, url};
+use keel_core::autopilot::Deployment;
+use keel_core::members::{Cluster, Member};
+use keel_server::Config;
+use keel_server::config::{AutopilotConfig, InitialMembership};
+use std::rc::Rc;
+
+impl Site<'_> {
+    pub(super) fn carry_out(&mut self, action: &Action) {
+        self.review_links();
+        let resolved = self.world.record_action(action);
+        self.layout.apply(&resolved);
+        match action {
+            Action::Heal => self.heal(),
+            Action::FollowAdvice => self.follow_advice(true),
+            _ if action.targets().count() == 1 => {
+                resolved.these.iter().for_each(|at| self.change_machine(action, *at))
+            }
+            _ => resolved.pairs().for_each(|pair| self.change_pair(action, pair)),
+        }
+    }
+
+    fn change_machine(&mut self, action: &Action, at: usize) {
+        let machine = self.machine(at);
+        match action {
+            Action::Start(_) if !machine.should_run.get() => self.boot(at),
+            Action::SetPeers(..) | Action::ToggleAutopilot(_) if self.layout.machines[at].is_on => {
+                self.boot(at)
+            }
+            Action::Kill(_) => self.world.end_process(&machine, false),
+            Action::PowerOff(_) => self.world.end_process(&machine, true),
+            Action::WipeDisk(_) => self.replace_disk(at, Default::default()),
+            Action::CopyDisk(_) => self.records.saved[at] = self.copy_of_disk(at),
+            Action::RevertDisk(_) => self.replace_disk(at, self.records.saved[at].clone()),
+            _ => {}
+        }
+    }
+
+    fn change_pair(&mut self, action: &Action, (this, that): (usize, usize)) {
+        let context = Rc::clone(&self.world.context);
+        match action {
+            Action::CloneDisk(..) => self.replace_disk(that, self.copy_of_disk(this)),
+            Action::RedirectDns(..) => self.point_name(this, that),
+            Action::SwapAddresses(..) => {
+                context.addresses.borrow_mut().swap(this, that);
+                // Their connections fall silent, which they notice only by a timeout.
+                let noticed = self.now().after(self.election() * 3);
+                for at in [this, that] {
+                    context.network.borrow_mut().relocate(at);
+                    self.records
+                        .unreachable
+                        .extend((0..self.layout.machines.len()).map(|to| ((at, to), noticed)));
+                }
+            }
+            Action::Firewall(..) => {
+                let mut network = context.network.borrow_mut();
+                network.links_mut().firewalled.insert((this, that));
+                network.reset((this, that));
+            }
+            _ => {}
+        }
+    }
+
+    fn copy_of_disk(&self, at: usize) -> DiskCopy {
+        let machine = &self.world.machines[at];
+        DiskCopy {
+            device: machine.device.borrow().clone(),
+            is_unsettled: machine.unsettled.get(),
+            record: self.records.volumes[at].copied(),
+        }
+    }
+
+    fn replace_disk(&mut self, at: usize, copy: DiskCopy) {
+        let machine = self.machine(at);
+        self.world.end_process(&machine, false);
+        machine.device.replace(copy.device);
+        machine.unsettled.set(copy.is_unsettled);
+        // The copy may be of a running process's files.
+        machine.on_process_end(false);
+        self.records.volumes[at] = copy.record;
+    }
+
+    /// Opens all firewalls, and points each name at a machine that has it, if possible at one that runs.
+    fn heal(&mut self) {
+        self.world.context.network.borrow_mut().links_mut().firewalled.clear();
+        for host in 0..self.layout.machines.len() {
+            let rank = |at: &usize| {
+                (self.layout.machines[*at].is_on, self.machine_named(host) == Some(*at))
+            };
+            let bearer = self.layout.select(|it| it.host == host).into_iter().max_by_key(rank);
+            self.point_name(host, bearer.unwrap_or(host));
+        }
+    }
+
+    pub(super) fn point_name(&self, host: usize, at: usize) {
+        let mut addresses = self.world.context.addresses.borrow_mut();
+        let address = addresses.of(at);
+        addresses.misname(host, address);
+    }
+
+    /// Starts a process, in place of one that runs.
+    pub(super) fn boot(&mut self, at: usize) {
+        // As the manual says, a cluster of one has the opt-in only at its first start.
+        self.boot_with_opt_in(at, self.machine(at).boots.get() == 0);
+    }
+
+    pub(super) fn boot_with_opt_in(&mut self, at: usize, may_found_alone: bool) {
+        let (machine, context, setup) =
+            (self.machine(at), Rc::clone(&self.world.context), self.layout.machines[at]);
+        self.world.end_process(&machine, false);
+        let mut autopilot =
+            AutopilotConfig::new(setup.peers.iter().map(|host| url(host, PEERS)).collect());
+        autopilot.may_found_alone = may_found_alone;
+        if let Some(name) = self.deployment_name(setup.tenant) {
+            autopilot.deployment = Deployment::named(name);
+        }
+        machine.autopilot.replace(setup.has_autopilot.then_some(autopilot));
+        machine.should_run.set(true);
+        self.records.booted[at] = self.now();
+        context.network.borrow_mut().links_mut().powered_off.remove(&at);
+        let (config, net) = (config(setup, machine.config(&context)), WorldNet::new(&context, at));
+        self.world.scheduler.spawn(at, machine.run_server(context, config, net));
+    }
+
+    pub(super) fn deployment_name(&self, tenant: Tenant) -> Option<&'static str> {
+        match tenant {
+            Tenant::Ours => (self.world.scenario.knobs.named > 0).then_some("production"),
+            Tenant::Neighbour => Some("drill"),
+            Tenant::UnnamedNeighbour => None,
+        }
+    }
+}
+
+/// A volume that is in no machine. By default it is empty.
+#[derive(Clone, Default)]
+pub(super) struct DiskCopy {
+    device: Device,
+    is_unsettled: bool,
+    pub(super) record: VolumeRecord,
+}
+
+/// Without the autopilot, the list of peers is `--initial-cluster`.
+fn config(HostSetup { host, peers, .. }: HostSetup, usual: Config) -> Config {
+    let member = |at| {
+        (id(at), Member { name: name(at), peer_urls: vec![url(at, PEERS)], ..Member::default() })
+    };
+    let members = peers.iter().chain([host]).map(member).collect();
+    Config {
+        node: keel_core::Config {
+            id: id(host),
+            name: name(host),
+            client_urls: vec![url(host, 2379)],
+            ..usual.node
+        },
+        advertise_peer_urls: vec![url(host, PEERS)],
+        cluster: Cluster { id: CLUSTER, members, ..Cluster::default() },
+        initial: InitialMembership::Existing,
+        ..usual
+    }
+}

@@ -1,0 +1,289 @@
+//! The operator does only what a status says in words, and knows the truth about each "if" in it.
+
+use super::Site;
+use super::layout::Tenant;
+use super::steps::machine;
+use crate::drivers::world::net::PEERS;
+use crate::judge::invariants::autopilot::machine_at;
+use crate::language::{Action, Hosts};
+use crate::machine::member::{name, url};
+use keel_wire::messages::autopilot::{CONFIRM_MOVE_PATH, DetailedPage, RECOVER_PATH};
+
+/// What a status can advise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Remedy {
+    StopTwin,
+    EmptyCopy,
+    EmptyStray,
+    Update,
+    Confirm,
+    StartOthers,
+    AlignFlags,
+    Recover,
+    OptIn,
+    EmptyNamed,
+    Restart,
+    RestartTwin,
+    RestartCopy,
+    DeclareMove,
+}
+
+/// The words for each, in the order in which they are tried.
+const REMEDIES: [(Remedy, &[&str]); 14] = [
+    (Remedy::StopTwin, &["stop the unwanted machine"]),
+    (Remedy::EmptyCopy, &["if it is a copy, empty", "if they are copies"]),
+    (Remedy::EmptyStray, &["start them on empty data directories"]),
+    (Remedy::Update, &["etcdctl member update"]),
+    (Remedy::Confirm, &["recover --moved"]),
+    (
+        Remedy::StartOthers,
+        &[
+            "start etcd there",
+            "other members run",
+            "stop this member",
+            "start the other",
+            "start it",
+        ],
+    ),
+    (Remedy::AlignFlags, &["--autopilot-peers", "all members' flags"]),
+    (Remedy::Recover, &["autopilot recover`", "recover --lost"]),
+    (Remedy::OptIn, &["--autopilot-found-alone"]),
+    (Remedy::EmptyNamed, &["without its data directory", "copy of another one: empty it"]),
+    (Remedy::Restart, &["restart this", "restart the members that are left"]),
+    (Remedy::RestartTwin, &["restart the second"]),
+    (Remedy::RestartCopy, &["restart it to use these files"]),
+    (Remedy::DeclareMove, &["put that URL into --autopilot-peers"]),
+];
+
+impl Site<'_> {
+    /// Each deployment's operator does the first thing that applies. Unless they `may_start`, machines that are off
+    /// are dead.
+    pub(super) fn follow_advice(&mut self, may_start: bool) {
+        for is_ours in [true, false] {
+            let machines = self.layout.select(|it| it.is_ours() == is_ours);
+            let pages =
+                Vec::from_iter(machines.into_iter().filter_map(|at| Some((at, self.page(at)?))));
+            let remedies =
+                REMEDIES.iter().filter(|(it, _)| may_start || *it != Remedy::StartOthers);
+            let mut advised = remedies.flat_map(|(remedy, words)| {
+                let says =
+                    |page: &DetailedPage| words.iter().any(|it| page.page.activity.contains(it));
+                pages
+                    .iter()
+                    .filter(move |(_, page)| says(page))
+                    .map(|(at, page)| (*remedy, *at, page))
+            });
+            let try_remedy = if is_ours { Site::try_remedy } else { Site::try_neighbours_remedy };
+            if let Some((remedy, at, _)) =
+                advised.find(|(remedy, at, page)| try_remedy(self, *remedy, *at, page).is_some())
+            {
+                self.log(&format!("-- that was the advice of {}: {remedy:?}", name(at)));
+            }
+        }
+    }
+
+    /// `None` if the remedy does not apply.
+    fn try_remedy(&mut self, remedy: Remedy, at: usize, details: &DetailedPage) -> Option<()> {
+        let ours = self.layout.ours();
+        let waits = self.status(at).is_none();
+        match remedy {
+            Remedy::StopTwin => self.stop_twin(),
+            Remedy::EmptyCopy if self.has_last_data(at) => None,
+            Remedy::EmptyCopy => {
+                self.empty(|site, it| it == at && waits && site.is_needless_copy(it))
+            }
+            Remedy::EmptyStray => self.empty(|site, it| {
+                site.records.volumes[it]
+                    .member
+                    .is_some_and(|(cluster, _)| Some(cluster) != site.records.wanted)
+            }),
+            Remedy::Update => self.update(),
+            Remedy::Confirm => self.confirm(at, details),
+            Remedy::StartOthers => self.start_others(),
+            Remedy::AlignFlags => self.align_flags(),
+            Remedy::Recover if self.records.has_majority(&ours) => None,
+            Remedy::Recover => self.recover(details).map(|()| self.records.is_given_up = true),
+            Remedy::OptIn => waits.then(|| self.boot_with_opt_in(at, true)),
+            Remedy::EmptyNamed => self.empty(|site, it| {
+                details.page.activity.contains(&site.url_of(it))
+                    && site.records.volumes[it].member.is_none()
+            }),
+            Remedy::Restart => (waits
+                && self.now().since(self.records.booted[at]) > self.election() * 20)
+                .then(|| self.boot(at)),
+            Remedy::RestartTwin => self.restart_twin(at, details),
+            Remedy::RestartCopy => self.has_last_data(at).then(|| self.boot(at)),
+            Remedy::DeclareMove => self.declare_move(at),
+        }
+    }
+
+    /// The neighbour wants a cluster of whatever it has. It does not pass its copies off as ours.
+    fn try_neighbours_remedy(
+        &mut self,
+        remedy: Remedy,
+        at: usize,
+        details: &DetailedPage,
+    ) -> Option<()> {
+        match remedy {
+            Remedy::Confirm if self.has_own_name(at) => self.confirm(at, details),
+            Remedy::Recover => self.recover(details),
+            _ => None,
+        }
+    }
+
+    fn has_own_name(&self, at: usize) -> bool {
+        self.deployment_name(self.layout.machines[at].tenant) != self.deployment_name(Tenant::Ours)
+    }
+
+    /// Of two machines with one name, the one with the better volume stays.
+    fn stop_twin(&mut self) -> Option<()> {
+        let bearers = |host| self.layout.select(|it| it.host == host);
+        let mut twins = (0..self.layout.machines.len()).map(bearers).find(|it| it.len() > 1)?;
+        twins.sort_by_key(|at| {
+            let has_state = self.records.volumes[*at].member.is_some();
+            (self.records.is_intact(*at), self.layout.machines[*at].is_on, has_state)
+        });
+        self.carry_out(&Action::PowerOff(machine(twins[0])));
+        self.layout.machines[twins[0]].is_deployed = false;
+        self.point_name(self.layout.machines[twins[1]].host, twins[1]);
+        Some(())
+    }
+
+    /// The second of two such machines goes on waiting when the first has been stopped.
+    fn restart_twin(&mut self, at: usize, DetailedPage { page, .. }: &DetailedPage) -> Option<()> {
+        let is_claimant = page.activity.contains(&format!("claim {},", self.url_of(at)));
+        (is_claimant && self.status(at).is_none()).then(|| {
+            let has_first_served = !self.records.is_current(&self.records.volumes[at]);
+            if has_first_served {
+                self.carry_out(&Action::WipeDisk(machine(at)));
+            }
+            self.carry_out(&Action::Kill(machine(at)));
+            self.carry_out(&Action::Start(machine(at)));
+        })
+    }
+
+    /// A machine that has the volume of a dead one takes its place in all flags.
+    fn declare_move(&mut self, at: usize) -> Option<()> {
+        let (volumes, machines) = (&self.records.volumes, &self.layout.machines);
+        let off = self.layout.select(|it| it.is_ours() && !it.is_on);
+        let original = off.into_iter().find(|it| volumes[*it].id() == volumes[at].id())?;
+        let (from, to, peers) = (machines[original].host, machines[at].host, self.wanted_peers());
+        if peers.contains(to) || self.is_needless_copy(at) {
+            return None;
+        }
+        self.layout.machines[original].is_deployed = false;
+        self.layout.intended = Hosts::of(peers.iter().filter(|it| *it != from).chain([to]));
+        self.align_flags()
+    }
+
+    /// Whether no other machine has the files of a member. Even stale ones are then the best that is left.
+    fn has_last_data(&self, at: usize) -> bool {
+        let has_files = |it: &usize| {
+            let volume = &self.records.volumes[*it];
+            volume.member.is_some() && self.records.listed(volume).is_some()
+        };
+        self.layout.ours().into_iter().filter(has_files).eq([at])
+    }
+
+    /// Whether a machine has a member's files at another place, although the member has not moved there.
+    fn is_needless_copy(&self, at: usize) -> bool {
+        let volume = &self.records.volumes[at];
+        let is_listed_here =
+            |it: &keel_core::members::Member| it.peer_urls.contains(&self.url_of(at));
+        let is_twin = |other: usize| {
+            other != at
+                && self.records.is_intact(other)
+                && self.records.volumes[other].id() == volume.id()
+        };
+        let has_twin = self.layout.select(|it| it.is_ours() && it.is_on).into_iter().any(is_twin);
+        let is_place_taken = self
+            .records
+            .wanted()
+            .is_some_and(|it| it.newest.cluster.members.values().any(is_listed_here));
+        volume.member.is_some()
+            && !self.records.listed(volume).is_some_and(is_listed_here)
+            && (!self.records.is_intact(at) || has_twin || is_place_taken)
+    }
+
+    fn empty(&mut self, is_meant: impl Fn(&Self, usize) -> bool) -> Option<()> {
+        let running = self.layout.select(|it| it.is_ours() && it.is_on);
+        let meant = running.into_iter().filter(|at| is_meant(self, *at)).map(machine);
+        self.carry_out_all(meant.flat_map(|it| [Action::WipeDisk(it), Action::Start(it)]).collect())
+    }
+
+    fn update(&self) -> Option<()> {
+        let running = self.layout.select(|it| it.is_ours() && it.is_on);
+        let mut intact = running.into_iter().filter(|at| self.records.is_intact(*at));
+        let leader =
+            intact.clone().find(|at| self.status(*at).is_some_and(|it| it.leader == it.id))?;
+        let moved = intact.find(|at| {
+            let listed = self.records.listed(&self.records.volumes[*at]);
+            listed.is_some_and(|it| !it.peer_urls.contains(&self.url_of(*at)))
+                && !self.is_needless_copy(*at)
+        })?;
+        self.world.send_update(leader, self.records.volumes[moved].id()?, self.url_of(moved));
+        Some(())
+    }
+
+    fn confirm(&self, asked: usize, DetailedPage { page, moved, .. }: &DetailedPage) -> Option<()> {
+        let machines = moved
+            .iter()
+            .map(|url| self.machine_named(machine_at(url)))
+            .collect::<Option<Vec<_>>>()?;
+        let has_moved = |at: &usize| match self.layout.machines[*at].tenant {
+            tenant if tenant != self.layout.machines[asked].tenant => false,
+            Tenant::Ours => self.records.is_intact(*at) && !self.is_needless_copy(*at),
+            _ => true,
+        };
+        (!machines.is_empty() && machines.iter().all(has_moved)).then(|| {
+            machines.iter().for_each(|at| {
+                self.world.request_recovery(*at, CONFIRM_MOVE_PATH, page.cluster.clone())
+            });
+        })
+    }
+
+    fn recover(&self, DetailedPage { page, .. }: &DetailedPage) -> Option<()> {
+        let host = machine_at(page.best_survivor.as_ref()?);
+        let at = self.machine_named(host).filter(|at| self.layout.machines[*at].host == host)?;
+        self.world.request_recovery(at, RECOVER_PATH, page.cluster.clone());
+        Some(())
+    }
+
+    /// Starts the machines that are off, and those that the operator has yet to set up.
+    fn start_others(&mut self) -> Option<()> {
+        let peers = self.wanted_peers();
+        let missing = peers
+            .iter()
+            .filter(|host| self.layout.select(|it| it.host == *host).is_empty())
+            .map(machine);
+        let new = missing.flat_map(|it| [Action::SetPeers(it, peers), Action::Start(it)]);
+        let off = self.layout.select(|it| it.is_ours() && !it.is_on).into_iter().map(machine);
+        self.carry_out_all(off.map(Action::Start).chain(new).collect())
+    }
+
+    fn align_flags(&mut self) -> Option<()> {
+        let peers = self.wanted_peers();
+        let differing = self.layout.select(|it| it.is_ours() && it.peers != peers);
+        self.carry_out_all(
+            differing.into_iter().map(|at| Action::SetPeers(machine(at), peers)).collect(),
+        )
+    }
+
+    /// The intended list, unless it has a name that no machine has any more.
+    fn wanted_peers(&self) -> Hosts {
+        let (intended, machines) = (self.layout.intended, &self.layout.machines);
+        match intended.iter().all(|host| machines[host].host == host) {
+            true => intended,
+            false => Hosts::of(self.layout.ours().into_iter().map(|at| machines[at].host)),
+        }
+    }
+
+    /// `None` if there is nothing to do.
+    fn carry_out_all(&mut self, actions: Vec<Action>) -> Option<()> {
+        (!actions.is_empty()).then(|| actions.iter().for_each(|action| self.carry_out(action)))
+    }
+
+    pub(super) fn url_of(&self, at: usize) -> String {
+        url(self.layout.machines[at].host, PEERS)
+    }
+}

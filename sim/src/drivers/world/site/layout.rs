@@ -1,0 +1,105 @@
+//! What the operator has set up. It follows from the actions alone, so steps can be drawn without a run.
+
+use crate::drivers::world::size;
+use crate::language::{Action, Hosts, Knobs};
+use crate::machine::faults::ResolvedAction;
+
+/// The deployment that a machine belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tenant {
+    Ours,
+    Neighbour,
+    UnnamedNeighbour,
+}
+
+/// How one machine is set up.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HostSetup {
+    /// The host name in its URLs.
+    pub(super) host: usize,
+    pub(super) peers: Hosts,
+    pub(super) tenant: Tenant,
+    /// Without it, the member has `--self-repair`.
+    pub(super) has_autopilot: bool,
+    /// Whether it was started, and not given up since.
+    pub(super) is_deployed: bool,
+    pub(super) is_on: bool,
+    pub(super) has_saved_disk: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Layout {
+    pub(super) machines: Vec<HostSetup>,
+    /// The last list of peers that any of our machines was given.
+    pub(super) intended: Hosts,
+    /// Whether a firewall, a name or an address was changed since the last `heal`.
+    pub(super) is_rewired: bool,
+}
+
+impl Layout {
+    pub(super) fn new(knobs: &Knobs) -> Layout {
+        let peers = Hosts::of(0..size(knobs.members));
+        let setup = |host| HostSetup {
+            host,
+            peers,
+            tenant: Tenant::Ours,
+            has_autopilot: true,
+            is_deployed: host < size(knobs.members),
+            is_on: false,
+            has_saved_disk: false,
+        };
+        Layout {
+            machines: (0..knobs.machines()).map(setup).collect(),
+            intended: peers,
+            is_rewired: false,
+        }
+    }
+
+    pub(super) fn apply(&mut self, ResolvedAction { action, these, those }: &ResolvedAction) {
+        self.is_rewired &= *action != Action::Heal;
+        for at in these {
+            let machine = &mut self.machines[*at];
+            match *action {
+                Action::Start(_) => (machine.is_on, machine.is_deployed) = (true, true),
+                Action::Kill(_)
+                | Action::PowerOff(_)
+                | Action::WipeDisk(_)
+                | Action::RevertDisk(_) => machine.is_on = false,
+                Action::CloneDisk(..) => {
+                    those.iter().for_each(|to| self.machines[*to].is_on = false)
+                }
+                Action::CopyDisk(_) => machine.has_saved_disk = true,
+                Action::NameHost(..) => {
+                    machine.host = those.first().copied().unwrap_or(machine.host)
+                }
+                Action::SetPeers(_, peers) if machine.tenant == Tenant::Ours => {
+                    (machine.peers, self.intended) = (peers, peers);
+                }
+                Action::SetPeers(_, peers) => machine.peers = peers,
+                Action::MakeNeighbour(_) => machine.tenant = Tenant::Neighbour,
+                Action::MakeUnnamedNeighbour(_) => machine.tenant = Tenant::UnnamedNeighbour,
+                Action::ToggleAutopilot(_) => machine.has_autopilot ^= true,
+                Action::Firewall(..) | Action::RedirectDns(..) | Action::SwapAddresses(..) => {
+                    self.is_rewired = true
+                }
+                _ => unreachable!("`{action}` is no primitive step"),
+            }
+        }
+    }
+
+    /// The deployed machines that pass a test.
+    pub(super) fn select(&self, is_meant: impl Fn(&HostSetup) -> bool) -> Vec<usize> {
+        let machines = self.machines.iter().enumerate();
+        machines.filter(|(_, it)| it.is_deployed && is_meant(it)).map(|(at, _)| at).collect()
+    }
+
+    pub(super) fn ours(&self) -> Vec<usize> {
+        self.select(HostSetup::is_ours)
+    }
+}
+
+impl HostSetup {
+    pub(super) fn is_ours(&self) -> bool {
+        self.tenant == Tenant::Ours
+    }
+}

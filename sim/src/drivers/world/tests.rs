@@ -1,0 +1,91 @@
+//! Cuts a member's power at every transition of the start-up state machine.
+
+use super::machine::Machine;
+use super::on_a_thread;
+use crate::language::Scenario;
+use keel_core::NodeId;
+use keel_core::startup::{StartPhase, StartStage, TRANSITIONS, Transition, Vacancy};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+/// A transition, after the one before it in the same process.
+type Edge = (Option<Transition>, Transition);
+/// Does to a directory, before a transition, what no action of a scenario can.
+type Meddle = fn(&Machine, Transition);
+
+const WORLD: &str = "level world\nclients 1\nwatchers 0";
+const AUTOPILOT: &str = "level autopilot";
+
+/// The level, the seconds of the run, and its other lines. All members are started again at its end.
+const STORIES: [(&str, u64, &str, Meddle); 8] = [
+    (WORLD, 6, "at 3s wipe-disk n2\nat 3s kill n3\nat 3s start n2", |_, _| {}),
+    (WORLD, 4, "members 1\nrollback 1000\nat 2s kill n1", let_etcd_run),
+    (AUTOPILOT, 8, "at 7s wipe-disk n2", |_, _| {}),
+    // Under a leader without the autopilot, a member replaces its id itself.
+    (
+        AUTOPILOT,
+        16,
+        "at 6s toggle-autopilot n1\nat 6s toggle-autopilot n3\nat 9s wipe-disk n2\nat 11s start n2\nat 13s start n2",
+        |_, _| {},
+    ),
+    (AUTOPILOT, 6, "at 5s kill n2", put_files_back),
+    (AUTOPILOT, 7, "archive 1s\nat 6s wipe-disk all", |_, _| {}),
+    (AUTOPILOT, 6, "members 2\nat 5s wipe-disk n2", |_, _| {}),
+    (AUTOPILOT, 22, "at 5s kill n2\nat 5s kill n3\nat 9s recover\nat 17s start n2", |_, _| {}),
+];
+
+fn let_etcd_run(machine: &Machine, transition: Transition) {
+    if transition == (StartPhase::Opening, "inspect") {
+        machine.device.borrow().etcds.forget_import();
+        // With this mark and no peers, the first start is refused.
+        machine.unsettled.set(machine.boots.get() == 1);
+    }
+}
+
+/// As if an operator had copied the files into a vacant directory.
+fn put_files_back(machine: &Machine, transition: Transition) {
+    if transition == (StartPhase::Opening, "inspect") && machine.has_log() {
+        let vacancy = Vacancy { id: NodeId(1), has_served: true, has_void_files: false };
+        let mut device = machine.device.borrow_mut();
+        device.note = device.note.take().or(StartStage::Vacant(vacancy).encode());
+    }
+}
+
+/// Runs a scenario, and kills each member that gets to an edge at which none was killed before.
+fn run_with_kills(
+    scenario: &Scenario,
+    meddle: Meddle,
+    killed: Arc<Mutex<BTreeSet<Edge>>>,
+) -> usize {
+    let mut last = BTreeMap::new();
+    let probe = move |machine: &Machine, transition: Transition| {
+        meddle(machine, transition);
+        let before = last.insert((machine.at, machine.boots.get()), transition);
+        killed.lock().expect("no panic holds it").insert((before, transition))
+    };
+    let (report, _) = on_a_thread(scenario, None, false, |world| {
+        world.context.start_probe.replace(Some(Box::new(probe)));
+    });
+    assert_eq!(report.violation, None, "{}", report.event_log.join("\n"));
+    report.event_log.iter().filter(|line| line.ends_with("loses its power")).count()
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_member_survives_a_kill_at_every_transition_of_its_start() {
+    let (killed, mut deaths) = (Arc::default(), 0);
+    for (level, seconds, lines, meddle) in STORIES {
+        let text =
+            format!("{level}\ntick 50ms\nthink 500ms\nrun {seconds}s\n{lines}\nat 0s start all");
+        let scenario = Scenario::parse(&text).expect("it is a scenario");
+        // After a kill a member takes another path, so the rest of the first one needs another run.
+        while let more @ 1.. = run_with_kills(&scenario, meddle, Arc::clone(&killed)) {
+            deaths += more;
+        }
+    }
+    let killed = killed.lock().expect("no panic holds it");
+    assert_eq!(deaths, killed.len(), "each kill has ended a process");
+    let all = TRANSITIONS.iter().flat_map(|(phase, names)| names.iter().map(|it| (*phase, *it)));
+    let missed: Vec<_> = all.filter(|it| !killed.iter().any(|(_, hit)| hit == it)).collect();
+    assert_eq!(missed, [], "no member was killed there");
+}

@@ -1,0 +1,103 @@
+//! The language of scenarios: from text to data and back, and which driver can do which line.
+
+mod action;
+mod coverage_point;
+mod expectation;
+mod file;
+mod knobs;
+mod parse;
+mod platform;
+mod reference;
+mod value;
+
+pub use action::Action;
+pub use coverage_point::CoveragePoint;
+pub use expectation::{Expect, Objective};
+pub use file::ScenarioFile;
+pub(crate) use knobs::KNOBS;
+pub use knobs::Knobs;
+pub use parse::{ScenarioError, mutant_named};
+pub use platform::{Level, Platform};
+pub use reference::reference;
+pub use value::{Hosts, Rights, Share, Size, Span, Target};
+
+use keel_core::mutant::Mutation;
+use std::fmt;
+use std::time::Duration;
+
+/// A cluster, its load, its faults, and what is expected of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Scenario {
+    /// The purpose: the comment lines, without the `#`.
+    pub why: Vec<String>,
+    /// The level on which the simulator runs it.
+    pub level: Level,
+    /// The parameters.
+    pub knobs: Knobs,
+    /// The actions, in the order of their times.
+    pub actions: Vec<(Duration, Action)>,
+    /// Coverage points that the run must reach. Otherwise it does not test what it was written for.
+    pub reach: Vec<CoveragePoint>,
+    /// The mutant that changes the run's result. It keeps a scenario for an old bug effective.
+    pub(crate) guards: Option<Mutation>,
+    /// Bounds on what clients see. A run that misses one has a violation of that name.
+    pub objectives: Vec<Objective>,
+    /// The expected result.
+    pub expect: Expect,
+}
+
+impl Scenario {
+    /// A scenario of the level `core`, without actions.
+    #[must_use]
+    pub fn without_actions(knobs: Knobs) -> Scenario {
+        Scenario {
+            why: Vec::new(),
+            level: Level::Core,
+            knobs,
+            actions: Vec::new(),
+            reach: Vec::new(),
+            guards: None,
+            objectives: Vec::new(),
+            expect: Expect::Ok,
+        }
+    }
+
+    /// By how much the scenario itself delays the recovery after its run: a call and a slow sync may be
+    /// in progress, and clients pause between their last calls.
+    pub(crate) fn own_delays(&self) -> Duration {
+        let syncs = self.actions.iter().filter_map(|(_, action)| match action {
+            Action::SlowDisk(_, delay) => Some(*delay),
+            _ => None,
+        });
+        self.knobs.timeout + self.knobs.think * 8 + syncs.max().unwrap_or_default()
+    }
+}
+
+impl fmt::Display for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for line in self.why.iter().flat_map(|text| text.split('\n')) {
+            writeln!(f, "# {line}")?;
+        }
+        write!(f, "{}{}", self.level, self.knobs)?;
+        for (at, action) in &self.actions {
+            writeln!(f, "at {} {action}", Span(*at))?;
+        }
+        for point in &self.reach {
+            writeln!(f, "reach {point}")?;
+        }
+        if let Some(mutant) = self.guards {
+            writeln!(f, "guards {mutant:?}")?;
+        }
+        for objective in &self.objectives {
+            writeln!(f, "expect {objective}")?;
+        }
+        match &self.expect {
+            Expect::Ok => writeln!(f, "expect ok"),
+            Expect::Broken(invariant) => writeln!(f, "expect broken {invariant}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,11 @@
+//! What members run on: disks, links, clocks and randomness, and the faults that are in force.
+
+pub(crate) mod clock;
+pub mod device;
+pub mod etcd_device;
+pub(crate) mod faults;
+pub(crate) mod link;
+pub(crate) mod member;
+pub(crate) mod membership;
+pub mod random;
+pub(crate) mod time_limit;

@@ -1,0 +1,113 @@
+//! The timeline of a run for `keel-sim trace`. It is recorded only on request, and does not change
+//! the run.
+
+use crate::machine::faults::ResolvedAction;
+use crate::run::history::Operation;
+use keel_core::raft::Message;
+use keel_core::{Instant, NodeId};
+use std::collections::BTreeMap;
+
+/// Everything that the page of a run shows.
+#[derive(Clone, Debug, Default)]
+pub struct Timeline {
+    /// The members' states by time: one entry for each change.
+    pub member_states: Vec<MemberState>,
+    /// The messages by time.
+    pub sent_messages: Vec<SentMessage>,
+    /// Client operations, in the order in which they began.
+    pub operations: Vec<Operation>,
+    /// The member that each operation reached, by the operation's number.
+    pub reached: BTreeMap<usize, usize>,
+    /// The actions of the scenario, as they were executed.
+    pub(crate) actions: Vec<(Instant, ResolvedAction)>,
+    /// The last state of each member.
+    last: BTreeMap<usize, MemberState>,
+}
+
+impl Timeline {
+    /// Records a member's state if it has changed. `known` is its term and its commit index, if it
+    /// runs.
+    pub(crate) fn record_state(
+        &mut self,
+        at: Instant,
+        member: usize,
+        role: Role,
+        known: Option<(u64, u64)>,
+    ) {
+        let last = self.last.get(&member).copied();
+        let before = last.map_or((0, 0), |last| (last.term, last.commit));
+        let (term, commit) = known.unwrap_or(before);
+        let stand = MemberState { at, member, role, term, commit };
+        if last.is_none_or(|last| MemberState { at, ..last } != stand) {
+            self.member_states.push(stand);
+            self.last.insert(member, stand);
+        }
+    }
+}
+
+/// A member's state from a given time on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemberState {
+    /// When the state began.
+    pub at: Instant,
+    /// The member, counted from zero.
+    pub member: usize,
+    /// Its role.
+    pub role: Role,
+    /// Its term.
+    pub term: u64,
+    /// Its commit index.
+    pub commit: u64,
+}
+
+/// The role of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// The process does not run.
+    Down,
+    /// The process is suspended.
+    Suspended,
+    /// It knows no leader.
+    WithoutLeader,
+    /// It follows this leader.
+    Follows(NodeId),
+    /// It is the leader, or believes so.
+    Leads,
+}
+
+/// A message from one member to another.
+#[derive(Clone, Debug)]
+pub struct SentMessage {
+    /// When it was sent.
+    pub at: Instant,
+    /// The sender, counted from zero.
+    pub from: usize,
+    /// The receiver, counted from zero.
+    pub to: usize,
+    /// The content.
+    pub what: MessageContent,
+    /// Whether it was delivered.
+    pub fate: Delivery,
+}
+
+/// The content of a message.
+#[derive(Clone, Debug)]
+pub enum MessageContent {
+    /// A raft message.
+    Message(Message),
+    /// A snapshot, with the sender's term.
+    State(u64),
+}
+
+/// What the network does with a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    /// It arrives at this time, if the receiver runs.
+    Arrives(Instant),
+    /// It is held back, and sent again when it is released.
+    Held,
+    /// The connection is cut.
+    Cut,
+    /// It is lost at random.
+    Lost,
+}
