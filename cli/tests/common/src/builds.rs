@@ -73,7 +73,9 @@ fn profile_flags(folder: &str) -> Vec<String> {
     let unoptimised = names
         .filter(|name| name.starts_with("keel-") || COMPILED_AGAIN.contains(name))
         .map(|name| format!("--config=profile.{profile}.package.{name}.opt-level=0"));
-    unoptimised.chain([format!("--profile={profile}")]).collect()
+    // Version 0.5.0 has more units in this profile, and would compile all dependencies again.
+    let units = String::from("--config=profile.ci.codegen-units=1");
+    unoptimised.chain([units, format!("--profile={profile}")]).collect()
 }
 
 /// Saves minutes: cargo takes from these what has the version, features and flags that it needs.
