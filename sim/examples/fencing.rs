@@ -15,7 +15,6 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 const SCENARIO: &str = "
-    level world
     clients 0
     run 10s
     at 4500ms block-clients n1

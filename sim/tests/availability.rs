@@ -19,7 +19,7 @@ fn folder(name: &str) -> BTreeMap<String, ScenarioFile> {
 }
 
 fn scenario(text: &str) -> Scenario {
-    Scenario::parse(&text.replace("; ", "\n")).expect(text)
+    Scenario::parse(&format!("level core; miniature 1; {text}").replace("; ", "\n")).expect(text)
 }
 
 /// Both survivors campaign while their disks hang. When the disks are back, neither has a slow voter to wait for.

@@ -12,6 +12,7 @@ fn mistakes_are_refused_by_name() {
         ("real power.txt --server ./missing", "cannot run ./missing"),
         ("real power.txt --server true", "true is not a server"),
         ("real power.txt --flag --data-dir=data", "keel-sim chooses names, addresses, directories"),
+        ("calibrate power.txt --mutant Any", "--mutant is only for simulations"),
         ("real power.txt --mutant Any", "--mutant is only for simulations"),
     ] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_keel-sim"));

@@ -21,7 +21,7 @@ type SeedCheck = fn(u64) -> Verdict;
 /// The name of a group, its folder, of how many of its scenarios one is in the sample, and what each must pass.
 const SCENARIOS: [(&str, &str, u64, ScenarioCheck); 6] = [
     ("core", "", 6, ends_as_expected),
-    ("world", "world", 24, ends_as_expected),
+    ("world", "world", 24, ends_as_expected_at_any_size),
     ("autopilot", "autopilot", 12, ends_as_expected),
     ("outages", "outages", 16, outage_is_as_in_the_manual),
     ("sick_of_3", "sick", 8, |path| sick_member_is_as_in_the_manual(path, 3)),
@@ -117,9 +117,12 @@ fn turmoil_trials() -> Vec<Trial> {
             else {
                 continue;
             };
-            if turmoil_net::supports(&file.scenario) && !file.scenario.actions.is_empty() {
+            let mut scenario = file.scenario;
+            // turmoil's cuts are of one kind.
+            scenario.knobs.refuse = scenario.clone().restricted_to(Platform::Turmoil).knobs.refuse;
+            if turmoil_net::supports(&scenario) && !scenario.actions.is_empty() {
                 let name = format!("turmoil::{group}::{}", name_of(&path));
-                let trial = Trial::test(&name, move || passes_on_turmoil(&file.scenario));
+                let trial = Trial::test(&name, move || passes_on_turmoil(&scenario));
                 trials.push(trial.with_ignored_flag(!is_drawn(&name, TURMOIL_SAMPLE)));
             }
         }
@@ -159,6 +162,17 @@ fn ends_as_expected(path: &Path) -> Verdict {
     if file.scenario.level == Level::Core && std::env::var_os("REWRITE").is_some() {
         return Ok(fs::write(path, file.rewritten(&file.scenario.run()))?);
     }
+    run(&file)
+}
+
+/// A scenario with production's sizes passes as a miniature, too, where it also meets checkpoints and snapshots.
+fn ends_as_expected_at_any_size(path: &Path) -> Verdict {
+    ends_as_expected(path)?;
+    let mut file = ScenarioFile::read(path, None)?;
+    if file.scenario.knobs.miniature > 0 {
+        return Ok(());
+    }
+    file.scenario = Scenario::parse(&format!("miniature 1\n{}", fs::read_to_string(path)?))?;
     run(&file)
 }
 
@@ -207,23 +221,25 @@ fn is_clean(level: Level, seed: u64) -> Verdict {
 /// Each state that an archive can restore is one that the cluster had, whatever happens to the members
 /// and to the store meanwhile.
 fn archive_holds_what_the_cluster_had(seed: u64) -> Verdict {
-    let mut scenario = Scenario::random(Level::Core, seed);
+    let mut scenario = Scenario::draft(Level::Core, seed);
     scenario.knobs.archive = Duration::from_millis(200);
     scenario.knobs.store_faults = 100;
-    keeps_the_invariants(&scenario)
+    keeps_the_invariants(scenario)
 }
 
 /// Shadows affect nobody under any fault, catch up, and serve once they are promoted.
 fn members_may_join_as_shadows(nth: u64) -> Verdict {
-    let drawn = (1..).map(|seed| Scenario::random(Level::Core, seed));
+    let drawn = (1..).map(|seed| Scenario::draft(Level::Core, seed));
     let mut joining = drawn.filter(|it| it.to_string().contains("add-learner"));
     let mut scenario = joining.nth(usize::try_from(nth - 1)?).expect("seeds do not end");
     scenario.knobs.shadow = 1;
-    keeps_the_invariants(&scenario)
+    keeps_the_invariants(scenario)
 }
 
-fn keeps_the_invariants(scenario: &Scenario) -> Verdict {
-    scenario.run().violation.map_or(Ok(()), |why| Err(format!("{why}\n{scenario}").into()))
+fn keeps_the_invariants(draft: Scenario) -> Verdict {
+    let (scenario, report) = draft.rehearse();
+    let report = report.map_err(|_| format!("an assertion fails in\n{scenario}"))?;
+    report.violation.map_or(Ok(()), |why| Err(format!("{why}\n{scenario}").into()))
 }
 
 /// In a process of its own, because the search forks.

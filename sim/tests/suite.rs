@@ -63,7 +63,7 @@ fn each_of_etcds_bugs_has_a_story_that_guards_against_it() {
 fn the_power_may_fail_at_any_operation_of_a_disk() {
     for (first, again) in (1..40).flat_map(|first| [1, 2, 3, 5].map(|again| (first, again))) {
         let plan = format!(
-            "seed {first}\nmembers 1\nclients 2\nthink 2ms\nkeys 5\nleases 0\ntick 10ms\n\
+            "level core\nminiature 1\nseed {first}\nmembers 1\nclients 2\nthink 2ms\nkeys 5\nleases 0\ntick 10ms\n\
              checkpoint 4\nsegment 16384\nrun 500ms\n\
              at 100ms trip n1 {first}\nat 300ms trip n1 {again}\nat 300ms start n1\n\
              at 400ms start n1\n"

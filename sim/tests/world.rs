@@ -52,7 +52,7 @@ fn rollback_survives_a_power_failure_at_every_step() {
 /// The events of a lone member in rollback mode, in a run that keeps all invariants.
 fn events_in_rollback(text: &str) -> String {
     let knobs =
-        "level world; members 1; clients 2; watchers 0; leases 0; rollback 1000; segment 16KiB";
+        "miniature 1; members 1; clients 2; watchers 0; leases 0; rollback 1000; segment 16KiB";
     let report =
         Scenario::parse(&format!("{knobs}; {text}").replace("; ", "\n")).expect(text).run();
     assert_eq!(report.violation, None, "{text}: {:#?}", report.event_log);
@@ -153,7 +153,7 @@ fn who_stands_still_is_overtaken() {
 
 /// A scenario with a light load, from statements that semicolons separate.
 fn light(text: &str) -> Scenario {
-    let text = format!("level world; watchers 0; think 200ms; timeout 500ms; {text}");
+    let text = format!("miniature 1; watchers 0; think 200ms; timeout 500ms; {text}");
     Scenario::parse(&text.replace("; ", "\n")).expect(&text)
 }
 

@@ -1,15 +1,28 @@
-//! The client model: chooses a client's next request and remembers responses. Both levels use it.
+//! The client model: chooses a client's next request and its time, and remembers responses. All drivers use it.
 
 use crate::language::Knobs;
 use crate::machine::random::Random;
 use crate::run::history::{Call, Outcome};
 use keel_core::LeaseId;
+use std::time::Duration;
 use tonic::Code;
 
 /// Whether an error is transient, as etcd's clients decide by its code: there was no leader, or the
 /// request timed out. The operation may have happened all the same.
 pub(crate) fn is_transient(code: Code) -> bool {
     matches!(code, Code::Unavailable | Code::DeadlineExceeded)
+}
+
+/// Successful operations that each client must have in the quiescent phase.
+pub(crate) const QUIET_SUCCESSES: u64 = 3;
+
+/// The resolution of tokio's timers.
+const THINK_MIN: Duration = Duration::from_millis(1);
+
+/// The time from one call of a client to its next. It varies, so that calls meet ticks and each other in any phase.
+pub(crate) fn interval(knobs: &Knobs, random: &mut Random) -> Duration {
+    let think = knobs.think.max(THINK_MIN);
+    think / 2 + think * u32::try_from(random.below(1024)).expect("it is small") / 1024
 }
 
 /// The value that operation `number` writes, padded with dots.

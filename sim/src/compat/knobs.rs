@@ -17,7 +17,7 @@ macro_rules! frozen_knobs {
 
         impl From<&Knobs> for language::Knobs {
             fn from(knobs: &Knobs) -> Self {
-                Self { $($successor: knobs.$field,)+ ..Self::default() }
+                Self { $($successor: knobs.$field,)+ ..Self::miniature() }
             }
         }
 
@@ -105,7 +105,7 @@ pub enum KnobRef<'a> {
 
 impl Default for Knobs {
     fn default() -> Knobs {
-        Knobs::of(&language::Knobs::default())
+        Knobs::of(&language::Knobs::miniature())
     }
 }
 

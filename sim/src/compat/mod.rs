@@ -14,6 +14,7 @@ pub use plan::{Plan, PlanError};
 use crate::drivers::walk::ProcessRecording;
 use crate::drivers::world::Leak;
 use crate::judge::invariants::bounds;
+use crate::language::RELEASED_DEFAULTS;
 use crate::language::{Level, Scenario, ScenarioFile};
 use crate::run::{Coverage, Report, Timeline, Violation};
 use crate::search::explore::SeedOutcome;
@@ -64,13 +65,14 @@ pub struct ScenarioResult {
     pub reached_points: Coverage,
 }
 
-/// Runs a scenario.
+/// Runs a scenario, with the defaults of a [`Plan`].
 ///
 /// # Errors
 ///
 /// If the text is not a valid plan.
 pub fn run_scenario(text: &str) -> Result<ScenarioResult, String> {
-    let file = ScenarioFile::parse(text, None).map_err(|error| error.to_string())?;
+    let file = ScenarioFile::parse_after(RELEASED_DEFAULTS, text, None)
+        .map_err(|error| error.to_string())?;
     let report = file.scenario.run();
     let (text, failure_reason) = (file.rewritten(&report), file.failure(&report));
     Ok(ScenarioResult { text, failure_reason, reached_points: report.reached_points })
@@ -131,11 +133,12 @@ pub fn world_twice(plan: &Plan, leak: Option<Leak>) -> Verdict {
 /// [`Scenario::random`], without the knobs and actions that a plan lacks.
 #[must_use]
 pub fn draw(level: Level, seed: u64) -> Plan {
-    Plan::of(match level {
+    let draft = match level {
         // Nothing would be left of primitive steps.
         Level::Autopilot => crate::search::nemesis::autopilot::draw(seed),
-        Level::Core | Level::World => Scenario::random(level, seed),
-    })
+        Level::Core | Level::World => Scenario::draft(level, seed),
+    };
+    Plan::of(Scenario::from(&Plan::of(draft)).vetted())
 }
 
 /// [`SeedOutcome::scenario`], without the knobs and actions that a plan lacks.

@@ -1,13 +1,14 @@
 //! The scenarios of version 0.2.0.
 
 use super::{Action, Knobs};
+use crate::language::RELEASED_DEFAULTS;
 use crate::language::{self, CoveragePoint, Expect, Level, Scenario, ScenarioFile, Span};
 use keel_core::mutant::Mutant;
 use std::fmt;
 use std::time::Duration;
 use thiserror::Error;
 
-/// A plan of a run. Its successor is [`Scenario`].
+/// A plan of a run, which is always a miniature. Its successor is [`Scenario`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// The purpose: the comment lines at the top, without the `#`.
@@ -51,8 +52,9 @@ impl Plan {
     ///
     /// Names the first line that is not valid.
     pub fn parse(text: &str) -> Result<(Plan, String), PlanError> {
-        let ScenarioFile { scenario, events, .. } = ScenarioFile::parse(text, None)
-            .map_err(|error| PlanError { line: error.line, why: error.why })?;
+        let ScenarioFile { scenario, events, .. } =
+            ScenarioFile::parse_after(RELEASED_DEFAULTS, text, None)
+                .map_err(|error| PlanError { line: error.line, why: error.why })?;
         let why = String::from("a `Plan` cannot hold this text: use `Scenario::parse`");
         let plan = Plan::exactly(&scenario).ok_or(PlanError { line: 0, why })?;
         Ok((plan, events.unwrap_or_default()))
@@ -79,6 +81,17 @@ impl From<&Plan> for Scenario {
         let actions = actions.into_iter().map(|(at, action)| (at, action.into())).collect();
         let empty = Scenario::without_actions(language::Knobs::from(&knobs));
         Scenario { why, level, actions, reach, guards: guards.map(Into::into), expect, ..empty }
+    }
+}
+
+impl fmt::Display for Level {
+    /// Prints the line of a plan, whose level is `core` without one.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Level::Core => Ok(()),
+            Level::World => writeln!(f, "level world"),
+            Level::Autopilot => writeln!(f, "level autopilot"),
+        }
     }
 }
 
@@ -114,7 +127,7 @@ mod tests {
                 at 2500ms trip n2 3\nreach log-cut\nguards Canary\nexpect broken durable\n";
         let (plan, events) = Plan::parse(&format!("{text}---\nthis\n")).expect("it is valid");
         assert_eq!((plan.to_string().as_str(), events.as_str()), (text, "this\n"));
-        assert_eq!(Ok(Scenario::from(&plan)), Scenario::parse(text));
+        assert_eq!(Ok(Scenario::from(&plan)), Scenario::parse(&format!("miniature 1\n{text}")));
         for newer in ["at 1s hang-disk n1", "value-size 9", "expect gap <= 1s"] {
             assert!(Plan::parse(newer).is_err(), "{newer}");
         }

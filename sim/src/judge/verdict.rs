@@ -14,7 +14,8 @@ impl ScenarioFile {
         if let Some(missed) = points.find(|point| report.reached_points.times(**point) == 0) {
             return Some(format!("{missed} is not reached"));
         }
-        let (expected, happened) = (self.events.as_ref()?, self.events_of(report)?);
+        let expected = self.events.as_ref().filter(|_| self.compares_events)?;
+        let happened = self.events_of(report)?;
         (*expected != happened).then(|| difference(expected, &happened))
     }
 
@@ -43,6 +44,21 @@ fn difference(expected: &str, happened: &str) -> String {
         }
     }
     format!("{:?} is expected, but the run has ended", lines.next().unwrap_or_default())
+}
+
+impl Report {
+    /// The same report, with a violation if another run of its scenario has differed in any event or byte.
+    pub(crate) fn compared_with(self, other: &Report) -> Report {
+        if (self.trace, self.events) == (other.trace, other.events) {
+            return self;
+        }
+        let mut lines = self.event_log.iter().zip(&other.event_log);
+        let what = match lines.find(|(one, other)| one != other) {
+            Some((one, other)) => format!("first {one:?}, then {other:?}"),
+            None => String::from("the events are equal, but the transferred bytes differ"),
+        };
+        Report { violation: Some(Violation::new("determinism", what)), ..self }
+    }
 }
 
 impl Expect {

@@ -1,7 +1,9 @@
 //! The actions of a scenario. One table gives the type, the parser, the printer and the reference.
 
 use super::Knobs;
-use super::platform::{AUTOPILOT, CORE, EVERYWHERE, Platforms, REAL, SIMULATED, WORLD};
+use super::platform::{
+    AUTOPILOT, CORE, Drivers, EVERYWHERE, LEVELS, PRIMITIVE, REAL, SIMULATED, TURMOIL, WORLD,
+};
 use super::value::{Hosts, Rights, Share, Size, Target, Value, unknown};
 use std::fmt;
 use std::time::Duration;
@@ -11,7 +13,7 @@ pub(super) struct ActionSyntax {
     /// The words, with `_` for each argument. The first spelling is printed, the others are aliases.
     pub(super) spellings: &'static [&'static str],
     placeholders: &'static [&'static str],
-    pub(super) platforms: Platforms,
+    pub(super) drivers: Drivers,
     pub(super) description: &'static str,
     build: fn(&[&str]) -> Result<Action, String>,
 }
@@ -31,7 +33,7 @@ macro_rules! actions {
         pub(super) const ACTIONS: &[ActionSyntax] = &[$(ActionSyntax {
             spellings: &[$($spelling),+],
             placeholders: &[$($(<$type>::PLACEHOLDER),+)?],
-            platforms: $on,
+            drivers: $on,
             description: concat!($($doc),+),
             build: |words| match words {
                 [$($($argument),+)?] => Ok(Action::$name $(($(Value::parse($argument)?),+))?),
@@ -44,7 +46,7 @@ macro_rules! actions {
                 match self { $(Action::$name { .. } => &[$($spelling),+],)+ }
             }
 
-            pub(super) fn platforms(&self) -> Platforms {
+            pub(super) fn drivers(&self) -> Drivers {
                 match self { $(Action::$name { .. } => $on,)+ }
             }
 
@@ -77,54 +79,56 @@ actions! {
     /// Start the process, unless it runs.
     Start(these: Target) = "start _", on EVERYWHERE;
     /// Suspend the process for this time.
-    Pause(these: Target, time: Duration) = "pause _ _", on EVERYWHERE;
+    Pause(these: Target, time: Duration) = "pause _ _", on LEVELS | REAL;
     /// Let the process run only for the first duration of each period, as a CPU limit does.
     ThrottleCpu(these: Target, runs: Duration, period: Duration) =
-        "throttle-cpu _ _ of _", on EVERYWHERE;
+        "throttle-cpu _ _ of _", on LEVELS | REAL;
     /// End `throttle-cpu`.
-    UnthrottleCpu(these: Target) = "unthrottle-cpu _", on EVERYWHERE;
+    UnthrottleCpu(these: Target) = "unthrottle-cpu _", on LEVELS | REAL;
     /// Kill the next leader, this long after its election.
     KillNextLeader(after: Duration) = "kill-next-leader _" | "strike _", on CORE | WORLD;
     /// Drop all packets between these members, in both directions.
-    Cut(these: Target, those: Target) = "cut _ from _", on EVERYWHERE;
+    Cut(these: Target, those: Target) = "cut _ from _", on LEVELS | TURMOIL | REAL;
     /// Drop the packets from the first members to the second.
-    CutOneWay(these: Target, those: Target) = "cut-one-way _ to _" | "mute _ to _", on EVERYWHERE;
+    CutOneWay(these: Target, those: Target) =
+        "cut-one-way _ to _" | "mute _ to _", on LEVELS | TURMOIL | REAL;
     /// Lose this share of the packets between these members.
     LosePackets(these: Target, those: Target, share: Share) =
-        "lose-packets _ and _ _", on EVERYWHERE;
+        "lose-packets _ and _ _", on LEVELS | REAL;
     /// Lose packets of more than 1,400 bytes between these members, as with a wrong MTU.
-    LoseLargePackets(these: Target, those: Target) = "lose-large-packets _ and _", on EVERYWHERE;
+    LoseLargePackets(these: Target, those: Target) = "lose-large-packets _ and _", on LEVELS | REAL;
     /// Limit each link between these members to this many bytes a second in each direction.
     LimitBandwidth(these: Target, those: Target, per_second: Size) =
-        "limit-bandwidth _ and _ _", on EVERYWHERE;
+        "limit-bandwidth _ and _ _", on LEVELS | REAL;
     /// Delay the packets between these members by this time in each direction.
-    Delay(these: Target, those: Target, time: Duration) = "delay _ and _ _", on EVERYWHERE;
+    Delay(these: Target, those: Target, time: Duration) = "delay _ and _ _", on LEVELS | REAL;
     /// Multiply the delay of all links of these members by this factor.
     SlowLinks(these: Target, factor: u64) = "slow-links _ _" | "drag _ _", on CORE | WORLD;
     /// Hold back the packets between these members until `release` or `heal`.
-    Hold(these: Target, those: Target) = "hold _ from _", on EVERYWHERE;
+    Hold(these: Target, those: Target) = "hold _ from _", on LEVELS | TURMOIL | REAL;
     /// Deliver all packets that were held back.
-    Release = "release", on CORE | WORLD | REAL;
+    Release = "release", on CORE | WORLD | TURMOIL | REAL;
     /// Make these members unreachable for clients.
-    BlockClients(these: Target) = "block-clients _" | "hide _", on CORE | WORLD | REAL;
+    BlockClients(these: Target) = "block-clients _" | "hide _", on CORE | WORLD | TURMOIL | REAL;
     /// Drop all packets from the next leader, this long after its election.
     IsolateNextLeader(after: Duration) = "isolate-next-leader _" | "doom _", on CORE | WORLD;
     /// Disconnect these members from peers and clients. Neither `heal` nor the end of the run
     /// undoes it.
-    IsolateForever(these: Target) = "isolate-forever _" | "abandon _", on CORE | WORLD | REAL;
+    IsolateForever(these: Target) =
+        "isolate-forever _" | "abandon _", on CORE | WORLD | TURMOIL | REAL;
     /// End the cuts, loss, limits and delays between these members.
     Reconnect(these: Target, those: Target) =
-        "reconnect _ and _" | "mend _ and _", on CORE | WORLD | REAL;
+        "reconnect _ and _" | "mend _ and _", on CORE | WORLD | TURMOIL | REAL;
     /// End all faults of the network.
     Heal = "heal", on EVERYWHERE;
     /// Add this time to each sync.
-    SlowDisk(these: Target, time: Duration) = "slow-disk _ _" | "slow _ _", on EVERYWHERE;
+    SlowDisk(these: Target, time: Duration) = "slow-disk _ _" | "slow _ _", on LEVELS | REAL;
     /// Let no sync end until `fix-disk`.
-    HangDisk(these: Target) = "hang-disk _", on EVERYWHERE;
+    HangDisk(these: Target) = "hang-disk _", on LEVELS | REAL;
     /// Freeze the file system until `fix-disk`, as a backup does: every write waits.
     FreezeDisk(these: Target) = "freeze-disk _", on REAL;
     /// End `hang-disk`, `freeze-disk` and `slow-disk`. A slow sync in progress may still take its time.
-    FixDisk(these: Target) = "fix-disk _", on EVERYWHERE;
+    FixDisk(these: Target) = "fix-disk _", on LEVELS | REAL;
     /// Give the disk this size.
     LimitDisk(these: Target, size: Size) = "limit-disk _ _", on CORE | WORLD | REAL;
     /// Take all free space of the disk.
@@ -137,23 +141,23 @@ actions! {
     TearWrite(these: Target) = "tear-write _" | "short _", on CORE | WORLD;
     /// Cut the power during the n-th disk operation from now.
     PowerOffAt(these: Target, operation: u64) =
-        "power-off _ at-disk-operation _" | "trip _ _", on SIMULATED;
+        "power-off _ at-disk-operation _" | "trip _ _", on LEVELS;
     /// Let syncs report success without writing anything.
     IgnoreSyncs(these: Target) = "ignore-syncs _" | "lie _", on CORE | WORLD;
-    /// Flip a bit on the disk before the next start, if the other members can repair it.
+    /// Flip a bit on the disk before the next start. The member then repairs itself from the others.
     Corrupt(these: Target) = "corrupt _" | "rot _", on CORE | WORLD;
-    /// Flip a bit at once, even if nobody can repair it.
+    /// Flip a bit on the disk at once. On the level `core`, nothing repairs it.
     CorruptNow(these: Target) = "corrupt-now _" | "spoil _", on CORE | WORLD;
     /// Flip a bit in each state file on the device, while the page cache keeps the intact data.
     CorruptStateFiles(these: Target) = "corrupt-state-files _", on WORLD;
     /// Flip a bit in the next full chunk of keys that the member stores, also in the page cache.
     CorruptChunk(these: Target) = "corrupt-chunk _", on WORLD;
     /// Kill the process and empty its disk.
-    WipeDisk(these: Target) = "wipe-disk _" | "forget _", on EVERYWHERE;
+    WipeDisk(these: Target) = "wipe-disk _" | "forget _", on LEVELS | PRIMITIVE | REAL;
     /// Copy the disk, for `revert-disk`.
-    CopyDisk(these: Target) = "copy-disk _" | "keep _", on SIMULATED;
-    /// Kill the process and replace its disk with the copy.
-    RevertDisk(these: Target) = "revert-disk _" | "revert _", on SIMULATED;
+    CopyDisk(these: Target) = "copy-disk _" | "keep _", on LEVELS | PRIMITIVE;
+    /// Kill the process and replace its disk with its last `copy-disk`.
+    RevertDisk(these: Target) = "revert-disk _" | "revert _", on LEVELS | PRIMITIVE;
     /// Do `revert-disk` and `start`, once the cluster is at rest and has another voter.
     RevertDiskAtRest(this: Target) = "revert-disk-at-rest _", on AUTOPILOT;
     /// Let the clock run at this many thousandths of the normal speed: 500 to 1500.
@@ -200,7 +204,7 @@ actions! {
     BreakDns(these: Target) = "break-dns _" | "unname _", on AUTOPILOT;
     /// Point the names of the first members to the address of the second.
     RedirectDns(these: Target, that: Target) =
-        "redirect-dns _ to _" | "misname _ as _", on AUTOPILOT;
+        "redirect-dns _ to _" | "misname _ as _", on AUTOPILOT | PRIMITIVE;
     /// Start a neighbour in place of the last one: another deployment of one member, with a key of its own,
     /// that shares the network and the archive's bucket.
     StartNeighbour = "start-neighbour", on AUTOPILOT;
@@ -231,26 +235,26 @@ actions! {
     /// Run `member update` with the URL that the next `rename` gives to this member.
     UpdateMember(this: Target) = "update-member _", on AUTOPILOT;
     /// Restart these members without the autopilot, or with it again.
-    ToggleAutopilot(these: Target) = "toggle-autopilot _", on AUTOPILOT;
+    ToggleAutopilot(these: Target) = "toggle-autopilot _", on AUTOPILOT | PRIMITIVE;
     /// Start a neighbour on this member's last `copy-disk`, with the flags of a move, until `heal`. The clone must
     /// not start as a member.
     StartStaleClone(of: Target) = "start-stale-clone _", on AUTOPILOT;
     /// Kill the process of the second machine, and give it a copy of the first one's disk.
-    CloneDisk(of: Target, to: Target) = "clone-disk _ to _", on AUTOPILOT;
+    CloneDisk(of: Target, to: Target) = "clone-disk _ to _", on PRIMITIVE;
     /// Give these machines the host name that the other one had at first, from their next start on. DNS stays.
-    NameHost(these: Target, like: Target) = "name-host _ as _", on AUTOPILOT;
+    NameHost(these: Target, like: Target) = "name-host _ as _", on PRIMITIVE;
     /// Exchange the addresses of two machines. DNS keeps the old ones until `heal`.
-    SwapAddresses(this: Target, that: Target) = "swap-addresses _ and _", on AUTOPILOT;
+    SwapAddresses(this: Target, that: Target) = "swap-addresses _ and _", on PRIMITIVE;
     /// Let the first machines open no connection to the second, until `heal`. They still take calls.
-    Firewall(these: Target, those: Target) = "firewall _ to _", on AUTOPILOT;
+    Firewall(these: Target, those: Target) = "firewall _ to _", on PRIMITIVE;
     /// Set `--autopilot-peers`, and restart those of these machines that run.
-    SetPeers(these: Target, peers: Hosts) = "set-peers _ _", on AUTOPILOT;
+    SetPeers(these: Target, peers: Hosts) = "set-peers _ _", on PRIMITIVE;
     /// Give these machines to another deployment, which has an `--autopilot-name`.
-    MakeNeighbour(these: Target) = "make-neighbour _", on AUTOPILOT;
+    MakeNeighbour(these: Target) = "make-neighbour _", on PRIMITIVE;
     /// Give these machines to another deployment, which has no name.
-    MakeUnnamedNeighbour(these: Target) = "make-unnamed-neighbour _", on AUTOPILOT;
+    MakeUnnamedNeighbour(these: Target) = "make-unnamed-neighbour _", on PRIMITIVE;
     /// Do the first thing that a status advises, and that applies.
-    FollowAdvice = "follow-advice", on AUTOPILOT;
+    FollowAdvice = "follow-advice", on PRIMITIVE;
 }
 
 /// The knobs that are read throughout a run, and so can be changed during it.
@@ -269,43 +273,7 @@ pub(super) const CHANGEABLE_KNOBS: [&str; 12] = [
     "compressing",
 ];
 
-/// The actions that need the knob `primitive`.
-pub(super) const PRIMITIVE_ONLY: [&str; 8] = [
-    "clone-disk",
-    "name-host",
-    "swap-addresses",
-    "firewall",
-    "set-peers",
-    "make-neighbour",
-    "make-unnamed-neighbour",
-    "follow-advice",
-];
-
-/// The spellings of the other actions that it allows.
-pub(super) const PRIMITIVE_TOO: [&str; 9] = [
-    "start _",
-    "kill _",
-    "power-off _",
-    "wipe-disk _",
-    "copy-disk _",
-    "revert-disk _",
-    "redirect-dns _ to _",
-    "toggle-autopilot _",
-    "heal",
-];
-
 impl Action {
-    /// Refuses an action that the kind of operator does not have.
-    pub(super) fn check_operator(&self, is_primitive: bool) -> Result<(), String> {
-        match (PRIMITIVE_ONLY.contains(&self.verb()), is_primitive) {
-            (true, false) => Err(format!("`{self}` needs the line `primitive 1`")),
-            (false, true) if !PRIMITIVE_TOO.contains(&self.spellings()[0]) => {
-                Err(format!("`{self}` is not a primitive step: remove the line `primitive 1`"))
-            }
-            _ => Ok(()),
-        }
-    }
-
     pub(super) fn parse(words: &[&str]) -> Result<Action, String> {
         let given = words.first().ok_or("an action must follow the time, as in `at 3s kill n1`")?;
         let mut usages = Vec::new();
@@ -365,7 +333,7 @@ impl ActionSyntax {
     }
 }
 
-pub(super) fn verb(spelling: &str) -> &str {
+fn verb(spelling: &str) -> &str {
     spelling.split(' ').next().unwrap_or_default()
 }
 

@@ -1,5 +1,6 @@
 //! What a scenario expects of its run.
 
+use super::platform::{Drivers, LEVELS, REAL};
 use super::value::{Share, Span, Value};
 use std::fmt;
 use std::time::Duration;
@@ -29,12 +30,22 @@ pub enum Objective {
     SilentWatches(u64),
 }
 
+/// The drivers that measure figures. turmoil never resends a lost packet, so its figures would be worse than any
+/// network's.
+pub(super) const MEASURING: Drivers = LEVELS | REAL;
+
 /// The forms of an `expect` line, with their meaning.
 pub(super) const EXPECTATIONS: [(&str, &str); 7] = [
     ("ok", "No invariant is violated. This is the default."),
     ("broken INVARIANT", "This invariant is violated."),
-    ("gap <= DURATION", "Writes never wait longer without any of them being acknowledged."),
-    ("served >= PERCENT", "At least this share of the calls is answered within `timeout`."),
+    (
+        "gap <= DURATION",
+        "Writes that need room never wait longer without any of them being acknowledged.",
+    ),
+    (
+        "served >= PERCENT",
+        "At least this share of the calls that were due is answered within `timeout`.",
+    ),
     ("elections <= NUMBER", "At most this many leaders are elected after the first."),
     ("leases-lost <= NUMBER", "At most this many `sessions` lose their lease."),
     ("silent-watches <= NUMBER", "The watches of at most this many `sessions` fall silent."),

@@ -1,8 +1,11 @@
 //! Scenario files: a scenario and, optionally after a line of dashes, the exact events of its run.
 //! Only the level `core` compares them: each change of a whole server changes the transferred bytes,
 //! and with them every random number.
+//!
+//! A file with events and without a level is of version 0.5.0 or earlier. It keeps the defaults of that version, and
+//! its events are not compared, since each version has other ones.
 
-use super::{Platform, Scenario, ScenarioError};
+use super::{Platform, RELEASED_DEFAULTS, Scenario, ScenarioError};
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -16,10 +19,12 @@ pub struct ScenarioFile {
     pub scenario: Scenario,
     pub(crate) script: String,
     pub(crate) events: Option<String>,
+    /// Whether the events are those of this version.
+    pub(crate) compares_events: bool,
 }
 
 impl ScenarioFile {
-    /// Reads a file, for `platform` or else for the level that it names.
+    /// Reads a file, for `platform` or else as [`Scenario::parse`] does.
     ///
     /// # Errors
     ///
@@ -49,6 +54,15 @@ impl ScenarioFile {
         text: &str,
         platform: Option<Platform>,
     ) -> Result<ScenarioFile, ScenarioError> {
+        ScenarioFile::parse_after(&[], text, platform)
+    }
+
+    /// Parses a text as if it began with the `implied` lines.
+    pub(crate) fn parse_after(
+        implied: &[&str],
+        text: &str,
+        platform: Option<Platform>,
+    ) -> Result<ScenarioFile, ScenarioError> {
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         let text: String =
             text.trim_end().lines().flat_map(|line| [line.trim_end(), "\n"]).collect();
@@ -56,7 +70,11 @@ impl ScenarioFile {
             Some((script, events)) => (script, Some(events.to_owned())),
             None => (text.trim_end(), None),
         };
-        let scenario = Scenario::parse_script(script, platform)?;
+        let is_level = |line: &str| line.trim_start().to_lowercase().starts_with("level");
+        let is_released = events.is_some() && !script.lines().any(is_level);
+        let is_simulated = platform != Some(Platform::Real);
+        let implied = if is_released && is_simulated { RELEASED_DEFAULTS } else { implied };
+        let scenario = Scenario::parse_script(script, implied, platform)?;
         let is_statement = |line: &str| {
             line.starts_with("at ") || line.starts_with("expect ") || Scenario::is_statement(line)
         };
@@ -64,13 +82,18 @@ impl ScenarioFile {
             let why = String::from("only events follow `---`: move this line above it");
             return Err(ScenarioError { line: script.split('\n').count() + 2 + nth, why });
         }
-        Ok(ScenarioFile { scenario, script: script.to_owned(), events })
+        Ok(ScenarioFile {
+            scenario,
+            script: script.to_owned(),
+            events,
+            compares_events: !is_released,
+        })
     }
 
     /// The same scenario with another seed, which has other events.
     #[must_use]
     pub fn with_seed(mut self, seed: u64) -> ScenarioFile {
-        (self.scenario.knobs.seed, self.events) = (seed, None);
+        (self.scenario.knobs.seed, self.compares_events) = (seed, false);
         self
     }
 }

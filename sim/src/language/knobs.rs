@@ -1,9 +1,11 @@
 //! The parameters of a scenario: sizes, speeds, and the rates of spontaneous faults. One table gives
 //! the type, the parser, the printer and the reference.
 
-use super::platform::{AUTOPILOT, CORE, EVERYWHERE, Platforms, REAL, SIMULATED, WORLD};
+use super::platform::{
+    AUTOPILOT, CORE, Drivers, EVERYWHERE, LEVELS, PRIMITIVE, REAL, SIMULATED, TURMOIL, WORLD,
+};
 use super::value::{PerMille, Size, Value, unknown};
-use keel_core::limits::{LEADER_PRIORITY_DEFAULT, LEADER_PRIORITY_MAX};
+use keel_core::limits::{LEADER_PRIORITY_DEFAULT, LEADER_PRIORITY_MAX, SEGMENT_BYTES};
 use std::fmt;
 use std::time::Duration;
 
@@ -11,12 +13,12 @@ use std::time::Duration;
 pub(crate) struct KnobSyntax {
     /// Its name, and aliases.
     pub(crate) names: &'static [&'static str],
-    pub(super) platforms: Platforms,
+    pub(super) drivers: Drivers,
     pub(super) description: &'static str,
     /// The least and the largest value, if it has limits.
     pub(super) limits: fn() -> Vec<String>,
-    pub(crate) get: fn(&Knobs) -> String,
-    pub(crate) set: fn(&mut Knobs, &str) -> Result<(), String>,
+    pub(super) get: fn(&Knobs) -> String,
+    pub(super) set: fn(&mut Knobs, &str) -> Result<(), String>,
 }
 
 macro_rules! knobs {
@@ -40,7 +42,7 @@ macro_rules! knobs {
 
         pub(crate) const KNOBS: &[KnobSyntax] = &[$(KnobSyntax {
             names: &[$($name),+],
-            platforms: $on,
+            drivers: $on,
             description: concat!($($doc),+),
             limits: || vec![$(text::<$type, $written>(*$range.start()), text::<$type, $written>(*$range.end()))?],
             get: |knobs| text::<$type, $written>(knobs.$field),
@@ -63,10 +65,12 @@ knobs! {
     /// A second seed, for the network alone. A shrunk scenario sends fewer messages and so gets other delays, and
     /// another value may bring its failure back.
     "network", network: u64 as u64 = 0, on SIMULATED;
+    /// Whether the run is a [miniature](#miniatures) of production: 0 or 1.
+    "miniature", miniature: u64 as u64 = 0, in 0..=1, on SIMULATED;
     /// Number of initial members.
     "members", members: u64 as u64 = 3, in 1..=32, on EVERYWHERE;
     /// Number of members that may be added later. Their numbers follow those of the initial ones.
-    "spare", spare: u64 as u64 = 0, in 0..=32, on EVERYWHERE;
+    "spare", spare: u64 as u64 = 0, in 0..=32, on LEVELS | PRIMITIVE | REAL;
     /// Whether the `spare` members are shadows until they become voters: 0 or 1.
     "shadow", shadow: u64 as u64 = 0, in 0..=1, on CORE;
     /// Number of members, from `n1` on, that have the highest `--leader-priority`.
@@ -76,15 +80,16 @@ knobs! {
     /// Whether membership changes that could cost the quorum are refused: 0 or 1.
     "strict", strict: u64 as u64 = 1, on EVERYWHERE;
     /// Number of clients that read and write. Each call goes to a random member.
-    "clients", clients: u64 as u64 = 3, in 0..=10_000, on CORE | WORLD | REAL;
+    "clients", clients: u64 as u64 = 3, in 0..=10_000, on CORE | WORLD | TURMOIL | REAL;
     /// Whether each client and session knows only one member, as an API server under kubeadm does: 0 or 1.
-    "one-endpoint", one_endpoint: u64 as u64 = 0, in 0..=1, on WORLD | REAL;
+    "one-endpoint", one_endpoint: u64 as u64 = 0, in 0..=1, on WORLD | TURMOIL | REAL;
     /// The share of calls served and the longest gap count from this time on.
-    "measure-from", measure_from: Duration as Duration = Duration::ZERO, on EVERYWHERE;
+    "measure-from", measure_from: Duration as Duration = Duration::ZERO,
+        on LEVELS | PRIMITIVE | REAL;
     /// Number of clients that watch.
-    "watchers", watchers: u64 as u64 = 1, in 0..=10_000, on CORE | WORLD | REAL;
+    "watchers", watchers: u64 as u64 = 1, in 0..=10_000, on CORE | WORLD | TURMOIL | REAL;
     /// Number of clients that keep a lease alive and watch all keys, spread over the members.
-    "sessions", sessions: u64 as u64 = 0, in 0..=10_000, on WORLD | REAL;
+    "sessions", sessions: u64 as u64 = 0, in 0..=10_000, on WORLD | TURMOIL | REAL;
     /// Whether each member has naive clients, which must fare no worse than in a twin run with `redirect 0`: 0 or 1.
     "naive", naive: u64 as u64 = 0, in 0..=1, on WORLD;
     /// Whether hanging downloads, lists and archives, a recording and a quarantine hold disk space. A steady writer must fare no worse than in a twin run without them: 0 or 1.
@@ -92,24 +97,25 @@ knobs! {
     /// Whether the members have `--redirect-clients`: 0 or 1.
     "redirect", redirect: u64 as u64 = 1, in 0..=1, on WORLD;
     /// How long a watcher needs for a response before it reads the next one.
-    "linger", linger: Duration as Duration = Duration::ZERO, on CORE | WORLD | REAL;
+    "linger", linger: Duration as Duration = Duration::ZERO, on CORE | WORLD | TURMOIL | REAL;
     /// Time between a watcher's progress requests. With zero, it sends them only occasionally.
     "progress-poll", progress_poll: Duration as Duration = Duration::ZERO, on CORE;
     /// Number of keys that clients share.
-    "keys", keys: u64 as u64 = 3, in 1..=1_000_000, on CORE | WORLD | REAL;
+    "keys", keys: u64 as u64 = 3, in 1..=1_000_000, on CORE | WORLD | TURMOIL | REAL;
     /// The minimum size of the values that clients write.
-    "value-size", value_size: u64 as Size = 0, in 0..=512 << 10, on CORE | WORLD | REAL;
-    /// Mean pause of a client between two operations.
+    "value-size", value_size: u64 as Size = 0, in 0..=512 << 10, on CORE | WORLD | TURMOIL | REAL;
+    /// Mean time between two calls of a client, and at least 1ms. A call begins whether or not the earlier ones
+    /// have ended.
     "think", think: Duration as Duration = millis(20), on EVERYWHERE;
     /// Timeout of a client's request.
     "timeout" | "patience", timeout: Duration as Duration = secs(3),
         in millis(1)..=secs(86_400), on EVERYWHERE;
     /// Share of operations without a response that their client retries.
-    "retries", retries: u64 as PerMille = 0, on CORE | WORLD | REAL;
+    "retries", retries: u64 as PerMille = 0, on CORE | WORLD | TURMOIL | REAL;
     /// Share of operations that only read.
-    "reads", reads: u64 as PerMille = 400, on CORE | WORLD | REAL;
+    "reads", reads: u64 as PerMille = 400, on CORE | WORLD | TURMOIL | REAL;
     /// Share of operations that create, renew or use leases.
-    "leases", leases: u64 as PerMille = 50, on CORE | WORLD | REAL;
+    "leases", leases: u64 as PerMille = 50, on CORE | WORLD | TURMOIL | REAL;
     /// Raft's tick, which is the heartbeat interval. The election timeout is ten ticks.
     "tick", tick: Duration as Duration = millis(100), in millis(1)..=secs(60), on EVERYWHERE;
     /// Mean delay of a message.
@@ -127,17 +133,17 @@ knobs! {
     /// Mean duration of a sync.
     "sync", sync: Duration as Duration = micros(300), on SIMULATED;
     /// Share of syncs before which the device writes a dirty sector by itself.
-    "write-back", write_back: u64 as PerMille = 0, on SIMULATED;
+    "write-back", write_back: u64 as PerMille = 0, on LEVELS | PRIMITIVE;
     /// Log entries between two checkpoints.
-    "checkpoint", checkpoint: u64 as u64 = 200, in 1..=1 << 40, on EVERYWHERE;
+    "checkpoint", checkpoint: u64 as u64 = 10_000, in 1..=1 << 40, on EVERYWHERE;
     /// Log entries that are kept in memory after a checkpoint.
-    "catch-up", catch_up: u64 as u64 = 50, on EVERYWHERE;
+    "catch-up", catch_up: u64 as u64 = 5000, on EVERYWHERE;
     /// Maximum bytes of entries in one message, which always has at least one entry.
     "append", append: u64 as Size = 512 << 10, on SIMULATED;
     /// Size of a log segment.
-    "segment", segment: u64 as Size = 64 << 10, in 16 << 10..=1 << 30, on SIMULATED;
+    "segment", segment: u64 as Size = SEGMENT_BYTES, in 16 << 10..=1 << 30, on SIMULATED;
     /// Maximum drift of the members' clocks.
-    "skew", skew: u64 as PerMille = 0, in 0..=500, on SIMULATED;
+    "skew", skew: u64 as PerMille = 0, in 0..=500, on LEVELS | PRIMITIVE;
     /// Whether candidates hold a pre-vote: 0 or 1.
     "pre-vote", pre_vote: u64 as u64 = 1, on EVERYWHERE;
     /// Share of starts in which a member runs the first release, or etcd: it appends forwarded
@@ -152,9 +158,9 @@ knobs! {
     /// Share of starts in which a member knows the archive's compressed format.
     "compressing", compressing: u64 as PerMille = 0, on CORE;
     /// Whether the deployment has an `--autopilot-name`: 0 or 1.
-    "named", named: u64 as u64 = 1, in 0..=1, on AUTOPILOT;
-    /// Whether the operator takes only [primitive steps](#primitive-steps) on machines: 0 or 1.
-    "primitive", primitive: u64 as u64 = 0, in 0..=1, on AUTOPILOT;
+    "named", named: u64 as u64 = 1, in 0..=1, on AUTOPILOT | PRIMITIVE;
+    /// Whether the operator takes only primitive steps on machines: 0 or 1.
+    "primitive", primitive: u64 as u64 = 0, in 0..=1, on AUTOPILOT | PRIMITIVE;
     /// Whether the members are given root's password, and so must enable authentication: 0 or 1.
     "auth", auth: u64 as u64 = 0, in 0..=1, on AUTOPILOT;
     /// Share of requests to the archive's store that fail; half of them have an effect.
@@ -169,7 +175,7 @@ knobs! {
     /// Share of an archiver's steps at which another cluster with the same id writes to the archive's store.
     "stranger", stranger: u64 as PerMille = 0, on CORE;
     /// Share of cuts that refuse connections instead of dropping packets.
-    "refuse", refuse: u64 as PerMille = 300, on SIMULATED;
+    "refuse", refuse: u64 as PerMille = 0, on LEVELS | PRIMITIVE;
     /// Share of inputs after which the driver takes further ones before it polls.
     "batch", batch: u64 as PerMille = 0, on CORE;
     /// Mean pause between two requests of any kind and shape; zero means that there are none.
@@ -185,9 +191,9 @@ knobs! {
     /// Share of watch streams that go through a gRPC proxy.
     "proxy", proxy: u64 as PerMille = 0, on WORLD;
     /// Share of starts that turn rollback mode on. Of the others, a third as many turn it off.
-    "rollback" | "way-back", rollback: u64 as PerMille = 0, on WORLD | AUTOPILOT | REAL;
+    "rollback" | "way-back", rollback: u64 as PerMille = 0, on WORLD | AUTOPILOT | PRIMITIVE | REAL;
     /// The storage quota; zero means the default.
-    "quota", quota: u64 as Size = 0, on CORE | WORLD | REAL;
+    "quota", quota: u64 as Size = 0, on CORE | WORLD | TURMOIL | REAL;
     /// Share of starts with `--compact-at-quota`.
     "compact-at-quota", compact_at_quota: u64 as PerMille = 0, on CORE;
     /// A member's memory budget; zero means none in the core, and the default in a server.
@@ -197,10 +203,10 @@ knobs! {
     /// The time to live of clients' leases. Those above five minutes get lease checkpoints.
     "lease-ttl", lease_ttl: Duration as Duration = secs(3), on EVERYWHERE;
     /// Share of starts in which a member has other flags.
-    "flags", flags: u64 as PerMille = 0, on SIMULATED;
+    "flags", flags: u64 as PerMille = 0, on LEVELS | PRIMITIVE;
     /// Number of shards of each whole server.
-    "shards", shards: u64 as u64 = 1, in 1..=64, on WORLD | AUTOPILOT | REAL;
-    /// Duration of the run. Then all faults end, and the cluster must recover.
+    "shards", shards: u64 as u64 = 1, in 1..=64, on WORLD | AUTOPILOT | PRIMITIVE | REAL;
+    /// Duration of the run. Once its last calls have ended, all faults end, and the cluster must recover.
     "run", run: Duration as Duration = secs(10), in Duration::ZERO..=secs(86_400), on EVERYWHERE;
 }
 
@@ -221,6 +227,22 @@ const fn micros(count: u64) -> Duration {
 }
 
 impl Knobs {
+    /// The defaults with `miniature 1`. Such sizes reach in a hundred calls what production reaches in a day.
+    pub(crate) fn miniature() -> Knobs {
+        let (checkpoint, catch_up, segment, refuse) = (200, 50, 64 << 10, 300);
+        Knobs { miniature: 1, checkpoint, catch_up, segment, refuse, ..Knobs::default() }
+    }
+
+    pub(crate) fn is_miniature(&self) -> bool {
+        self.miniature > 0
+    }
+
+    /// What the knobs are that a scenario with this value of `miniature` does not name.
+    pub(crate) fn defaults(&self) -> Knobs {
+        let defaults = if self.is_miniature() { Knobs::miniature() } else { Knobs::default() };
+        Knobs { miniature: 0, ..defaults }
+    }
+
     pub(crate) fn starts_as_shadow(&self, member: usize) -> bool {
         self.shadow > 0 && member as u64 >= self.members
     }
@@ -264,19 +286,24 @@ impl KnobSyntax {
         found.ok_or_else(|| unknown("a knob", name, KNOBS.iter().map(|knob| knob.names[0])))
     }
 
-    pub(crate) fn default_value(&self) -> String {
+    pub(super) fn default_value(&self) -> String {
         (self.get)(&Knobs::default())
     }
 
-    pub(crate) fn is_default(&self, knobs: &Knobs) -> bool {
-        (self.get)(knobs) == self.default_value()
+    /// Whether a scenario with these knobs needs a line for this one.
+    pub(super) fn is_set(&self, knobs: &Knobs) -> bool {
+        (self.get)(knobs) != (self.get)(&knobs.defaults())
+    }
+
+    pub(crate) fn reset(&self, knobs: &mut Knobs) {
+        (self.set)(knobs, &(self.get)(&knobs.defaults())).expect("defaults are valid");
     }
 }
 
 impl fmt::Display for Knobs {
     /// Prints only the knobs that differ from their defaults.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut changed = KNOBS.iter().filter(|knob| !knob.is_default(self));
+        let mut changed = KNOBS.iter().filter(|knob| knob.is_set(self));
         changed.try_for_each(|knob| writeln!(f, "{} {}", knob.names[0], (knob.get)(self)))
     }
 }

@@ -16,6 +16,7 @@ pub use expectation::{Expect, Objective};
 pub use file::ScenarioFile;
 pub(crate) use knobs::KNOBS;
 pub use knobs::Knobs;
+pub(crate) use parse::RELEASED_DEFAULTS;
 pub use parse::{ScenarioError, mutant_named};
 pub use platform::{Level, Platform};
 pub use reference::reference;
@@ -63,6 +64,22 @@ impl Scenario {
         }
     }
 
+    /// Whether its members have `--self-repair`, which production leaves off: without it, one whose files are lost or
+    /// damaged would never come back.
+    pub(crate) fn has_self_repair(&self) -> bool {
+        self.knobs.is_miniature() || self.level == Level::Autopilot || self.loses_files()
+    }
+
+    pub(crate) fn loses_files(&self) -> bool {
+        use Action::{Corrupt, CorruptChunk, CorruptNow, CorruptStateFiles, WipeDisk};
+        self.actions.iter().any(|(_, action)| {
+            matches!(
+                action,
+                WipeDisk(_) | Corrupt(_) | CorruptNow(_) | CorruptStateFiles(_) | CorruptChunk(_)
+            )
+        })
+    }
+
     /// By how much the scenario itself delays the recovery after its run: a call and a slow sync may be
     /// in progress, and clients pause between their last calls.
     pub(crate) fn own_delays(&self) -> Duration {
@@ -79,7 +96,7 @@ impl fmt::Display for Scenario {
         for line in self.why.iter().flat_map(|text| text.split('\n')) {
             writeln!(f, "# {line}")?;
         }
-        write!(f, "{}{}", self.level, self.knobs)?;
+        write!(f, "level {}\n{}", self.level.name(), self.knobs)?;
         for (at, action) in &self.actions {
             writeln!(f, "at {} {action}", Span(*at))?;
         }

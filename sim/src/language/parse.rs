@@ -1,6 +1,8 @@
 //! Reads a scenario, and refuses whatever could not happen as it is written.
 
+use super::expectation::MEASURING;
 use super::knobs::KnobSyntax;
+use super::platform::{Drivers, check_support};
 use super::value::{Value, unknown};
 use super::{
     Action, Expect, KNOBS, Knobs, Level, Objective, Platform, Scenario, ScenarioFile, Span, Target,
@@ -26,11 +28,19 @@ enum Statement {
     Knob(&'static KnobSyntax),
     Action(Duration, Action),
     Objective(Objective),
+    Level,
     Other,
 }
 
+/// A statement with the number of its line.
+type Numbered = (usize, Statement);
+
+/// The lines that a scenario of version 0.5.0 or earlier had without saying so.
+pub(crate) const RELEASED_DEFAULTS: &[&str] = &["level core", "miniature 1"];
+
 impl Scenario {
-    /// Parses a scenario for the level that it names.
+    /// Parses a scenario for the level that it names. Without one it runs on whole servers, unless only another
+    /// level can do its lines.
     ///
     /// # Errors
     ///
@@ -48,25 +58,72 @@ impl Scenario {
         ScenarioFile::parse(text, Some(platform)).map(|file| file.scenario)
     }
 
+    /// Parses the part of a file before its events, as if it began with the `implied` lines.
     pub(super) fn parse_script(
         script: &str,
+        implied: &[&str],
         platform: Option<Platform>,
     ) -> Result<Scenario, ScenarioError> {
-        let mut scenario = Scenario::without_actions(Knobs::default());
-        let mut statements = Vec::new();
-        for (line, text) in (1..).zip(script.lines()) {
+        let lines = || implied.iter().map(|text| (0, *text)).chain((1..).zip(script.lines()));
+        let (mut scenario, mut statements) = Scenario::read(lines(), Knobs::default())?;
+        if scenario.knobs.is_miniature() {
+            (scenario, statements) = Scenario::read(lines(), Knobs::miniature())?;
+        }
+        let names_level = statements.iter().any(|(_, it)| matches!(it, Statement::Level));
+        match platform {
+            Some(Platform::Simulator(level)) => scenario.level = level,
+            _ if names_level => {}
+            Some(_) => scenario.level = Level::World,
+            None => scenario.choose_level(&statements),
+        }
+        let driver =
+            platform.unwrap_or(Platform::Simulator(scenario.level)).driver(&scenario.knobs);
+        for (line, statement) in statements {
+            scenario.check(&statement, driver).map_err(|why| ScenarioError { line, why })?;
+        }
+        Ok(scenario)
+    }
+
+    fn read<'a>(
+        lines: impl Iterator<Item = (usize, &'a str)>,
+        defaults: Knobs,
+    ) -> Result<(Scenario, Vec<Numbered>), ScenarioError> {
+        let (mut scenario, mut statements) = (Scenario::without_actions(defaults), Vec::new());
+        for (line, text) in lines {
             let statement = scenario.add_line(text).map_err(|why| ScenarioError { line, why })?;
             statements.push((line, statement));
         }
-        if let Some(Platform::Simulator(level)) = platform {
-            scenario.level = level;
-        }
-        let platform = platform.unwrap_or(Platform::Simulator(scenario.level));
         scenario.actions.sort_by_key(|(at, _)| *at);
-        for (line, statement) in statements {
-            scenario.check(&statement, platform).map_err(|why| ScenarioError { line, why })?;
+        Ok((scenario, statements))
+    }
+
+    /// Takes the level that gets furthest through the lines, so that a refusal names the first line that fits none.
+    fn choose_level(&mut self, statements: &[Numbered]) {
+        let lines_done = |level: &Level| {
+            let driver = Platform::Simulator(*level).driver(&self.knobs);
+            statements.iter().take_while(|(_, it)| self.check_driver(it, driver).is_ok()).count()
+        };
+        let level = Level::BY_PREFERENCE.into_iter().rev().max_by_key(lines_done);
+        self.level = level.expect("there are levels");
+        // That level alone leaves the first start to the scenario, which its author cannot know here.
+        let starts =
+            |(at, action): &(Duration, _)| at.is_zero() && matches!(action, Action::Start(_));
+        if self.level == Level::Autopilot && !self.actions.iter().any(starts) {
+            let members = (1..=self.knobs.members as usize).map(Target::Member);
+            self.actions.splice(..0, members.map(|it| (Duration::ZERO, Action::Start(it))));
         }
-        Ok(scenario)
+    }
+
+    /// The same scenario without the lines that a platform cannot do.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn restricted_to(mut self, platform: Platform) -> Scenario {
+        let driver = platform.driver(&self.knobs);
+        let lacking = KNOBS.iter().filter(|knob| knob.drivers & driver == 0);
+        lacking.for_each(|knob| knob.reset(&mut self.knobs));
+        self.actions.retain(|(_, action)| action.drivers() & driver != 0);
+        self.objectives.retain(|_| MEASURING & driver != 0);
+        self
     }
 
     /// Whether a line is a valid part of a scenario, and neither blank nor a comment.
@@ -87,7 +144,10 @@ impl Scenario {
                 self.actions.push((at, action.clone()));
                 return Ok(Statement::Action(at, action));
             }
-            ["level", name] => self.level = Level::named(name)?,
+            ["level", name] => {
+                self.level = Level::named(name)?;
+                return Ok(Statement::Level);
+            }
             ["reach", name] => self.reach.push(coverage_point(name)?),
             ["guards", name] => self.guards = Some(mutant_named(name)?),
             ["expect", "ok"] => self.expect = Expect::Ok,
@@ -124,27 +184,10 @@ impl Scenario {
         (knob.set)(&mut self.knobs, value).map(|()| knob)
     }
 
-    fn check(&self, statement: &Statement, platform: Platform) -> Result<(), String> {
+    fn check(&self, statement: &Statement, driver: Drivers) -> Result<(), String> {
+        self.check_driver(statement, driver)?;
         match statement {
-            Statement::Knob(knob) if knob.names[0] == "think" && self.stops_time(platform) => Err(
-                String::from("no time would pass between calls: set `think` or `delay` above 0s"),
-            ),
-            Statement::Knob(knob)
-                if self.knobs.primitive > 0 && ["archive", "auth"].contains(&knob.names[0]) =>
-            {
-                Err(format!("`{}` is not supported with `primitive 1`", knob.names[0]))
-            }
-            Statement::Knob(knob) if !knob.is_default(&self.knobs) => {
-                platform.check(knob.names[0], knob.platforms)
-            }
-            Statement::Action(at, action) => {
-                platform.check(&action.to_string(), action.platforms())?;
-                action.check_operator(self.knobs.primitive > 0)?;
-                self.check_action(*at, action)
-            }
-            Statement::Objective(objective) if self.knobs.primitive > 0 => {
-                Err(format!("`{}` is not measured with `primitive 1`", objective.name()))
-            }
+            Statement::Action(at, action) => self.check_action(*at, action),
             Statement::Objective(objective)
                 if objective.needs_sessions() && self.knobs.sessions == 0 =>
             {
@@ -158,18 +201,21 @@ impl Scenario {
             {
                 Err(String::from("`gap` needs `clients` that write"))
             }
-            Statement::Knob(_) | Statement::Objective(_) | Statement::Other => Ok(()),
+            _ => Ok(()),
         }
     }
 
-    /// Whether clients could make any number of calls at one instant.
-    fn stops_time(&self, platform: Platform) -> bool {
-        let Knobs { clients, think, delay, sync, reads, .. } = self.knobs;
-        let are_calls_instant = delay.is_zero() && (sync.is_zero() || reads >= 1000);
-        platform == Platform::Simulator(Level::Core)
-            && clients > 0
-            && think.is_zero()
-            && are_calls_instant
+    fn check_driver(&self, statement: &Statement, driver: Drivers) -> Result<(), String> {
+        match statement {
+            Statement::Knob(knob) if knob.is_set(&self.knobs) => {
+                check_support(knob.names[0], knob.drivers, driver)
+            }
+            Statement::Action(_, action) => {
+                check_support(&action.to_string(), action.drivers(), driver)
+            }
+            Statement::Objective(objective) => check_support(objective.name(), MEASURING, driver),
+            Statement::Knob(_) | Statement::Level | Statement::Other => Ok(()),
+        }
     }
 
     fn check_action(&self, at: Duration, action: &Action) -> Result<(), String> {

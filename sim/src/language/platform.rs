@@ -1,6 +1,6 @@
 //! Where a scenario runs: on a level of the simulator, or on real processes.
 
-use std::fmt;
+use super::Knobs;
 
 /// What a simulation runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,66 +22,82 @@ pub enum Platform {
     Simulator(Level),
     /// On real processes.
     Real,
+    /// On turmoil's own network, by which the simulator's tests check its model of TCP.
+    #[doc(hidden)]
+    Turmoil,
 }
 
-/// A set of platforms, one bit for each.
-pub(super) type Platforms = u8;
+/// A set of drivers, one bit for each. The tables of actions, knobs and figures have one for each of their rows.
+pub(super) type Drivers = u8;
 
-pub(super) const CORE: Platforms = 1;
-pub(super) const WORLD: Platforms = 2;
-pub(super) const AUTOPILOT: Platforms = 4;
-pub(super) const REAL: Platforms = 8;
-pub(super) const SIMULATED: Platforms = CORE | WORLD | AUTOPILOT;
-pub(super) const EVERYWHERE: Platforms = SIMULATED | REAL;
+pub(super) const CORE: Drivers = 1;
+pub(super) const WORLD: Drivers = 2;
+pub(super) const AUTOPILOT: Drivers = 4;
+pub(super) const PRIMITIVE: Drivers = 8;
+pub(super) const TURMOIL: Drivers = 16;
+pub(super) const REAL: Drivers = 32;
+pub(super) const LEVELS: Drivers = CORE | WORLD | AUTOPILOT;
+pub(super) const SIMULATED: Drivers = LEVELS | PRIMITIVE | TURMOIL;
+pub(super) const EVERYWHERE: Drivers = SIMULATED | REAL;
 
-pub(super) fn names(platforms: Platforms) -> String {
-    let all = [(CORE, "core"), (WORLD, "world"), (AUTOPILOT, "autopilot"), (REAL, "real")];
-    let names = all.iter().filter(|(bit, _)| platforms & bit != 0).map(|(_, name)| *name);
+/// Each driver with its name in the reference, and in a sentence.
+const DRIVERS: [(Drivers, &str, &str); 6] = [
+    (CORE, "core", "the level core"),
+    (WORLD, "world", "the level world"),
+    (AUTOPILOT, "autopilot", "the level autopilot without `primitive 1`"),
+    (PRIMITIVE, "primitive", "the level autopilot with `primitive 1`"),
+    (TURMOIL, "turmoil", "turmoil's network"),
+    (REAL, "real", "real processes"),
+];
+
+pub(super) fn names(drivers: Drivers) -> String {
+    let names = DRIVERS.iter().filter(|(bit, ..)| drivers & bit != 0).map(|(_, name, _)| *name);
     names.collect::<Vec<_>>().join(", ")
 }
 
-impl Platform {
-    /// Refuses `what` by name, unless this is one of its platforms.
-    pub(super) fn check(self, what: &str, platforms: Platforms) -> Result<(), String> {
-        let (bit, here) = match self {
-            Platform::Simulator(Level::Core) => (CORE, "the level core"),
-            Platform::Simulator(Level::World) => (WORLD, "the level world"),
-            Platform::Simulator(Level::Autopilot) => (AUTOPILOT, "the level autopilot"),
-            Platform::Real => (REAL, "real processes"),
-        };
-        if platforms & bit == 0 {
-            return Err(format!(
-                "`{what}` is not supported on {here}, only on: {}",
-                names(platforms)
-            ));
+/// Refuses `what` by name, unless `driver` is one of its drivers.
+pub(super) fn check_support(what: &str, drivers: Drivers, driver: Drivers) -> Result<(), String> {
+    match DRIVERS.iter().find(|(bit, ..)| *bit == driver && drivers & bit == 0) {
+        Some((.., here)) => {
+            Err(format!("`{what}` is not supported on {here}, only on: {}", names(drivers)))
         }
-        Ok(())
+        None => Ok(()),
+    }
+}
+
+impl Platform {
+    /// The driver that runs a scenario with these knobs.
+    pub(super) fn driver(self, knobs: &Knobs) -> Drivers {
+        match self {
+            Platform::Simulator(Level::Core) => CORE,
+            Platform::Simulator(Level::World) => WORLD,
+            Platform::Simulator(Level::Autopilot) if knobs.primitive > 0 => PRIMITIVE,
+            Platform::Simulator(Level::Autopilot) => AUTOPILOT,
+            Platform::Turmoil => TURMOIL,
+            Platform::Real => REAL,
+        }
     }
 }
 
 impl Level {
+    /// A scenario that names no level runs on the first of these that can do all its lines.
+    pub(super) const BY_PREFERENCE: [Level; 3] = [Level::World, Level::Core, Level::Autopilot];
+
     /// The level of this name.
     ///
     /// # Errors
     ///
     /// If there is none.
     pub fn named(name: &str) -> Result<Level, String> {
-        match name {
-            "core" => Ok(Level::Core),
-            "world" => Ok(Level::World),
-            "autopilot" => Ok(Level::Autopilot),
-            _ => Err(format!("{name:?} is not a level: use core, world or autopilot")),
-        }
+        let level = Level::BY_PREFERENCE.into_iter().find(|level| level.name() == name);
+        level.ok_or_else(|| format!("{name:?} is not a level: use core, world or autopilot"))
     }
-}
 
-impl fmt::Display for Level {
-    /// Prints only a level that is not the default.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    pub(super) fn name(self) -> &'static str {
         match self {
-            Level::Core => Ok(()),
-            Level::World => writeln!(f, "level world"),
-            Level::Autopilot => writeln!(f, "level autopilot"),
+            Level::Core => "core",
+            Level::World => "world",
+            Level::Autopilot => "autopilot",
         }
     }
 }

@@ -1,9 +1,9 @@
 //! The reference of the scenario language, generated from the parser's tables.
 
 use super::KNOBS;
-use super::action::{ACTIONS, CHANGEABLE_KNOBS, PRIMITIVE_ONLY, PRIMITIVE_TOO, verb};
-use super::expectation::EXPECTATIONS;
-use super::platform::{EVERYWHERE, Platforms, REAL, names};
+use super::action::{ACTIONS, CHANGEABLE_KNOBS};
+use super::expectation::{EXPECTATIONS, MEASURING};
+use super::platform::{Drivers, EVERYWHERE, REAL, names};
 use crate::language::CoveragePoint;
 
 /// All actions, expectations and knobs, as Markdown.
@@ -15,8 +15,7 @@ pub fn reference() -> String {
         include_str!("reference.md"),
         actions = actions().join("\n"),
         changeable = code_list(CHANGEABLE_KNOBS),
-        primitive_only = code_list(PRIMITIVE_ONLY),
-        primitive_too = code_list(PRIMITIVE_TOO.map(verb)),
+        measuring = on(MEASURING),
         expectations = expectations.join("\n"),
         real_knobs = knobs(true).join("\n"),
         simulated_knobs = knobs(false).join("\n"),
@@ -28,22 +27,22 @@ fn actions() -> Vec<String> {
     let rows = ACTIONS.iter().map(|action| {
         let usage = action.usage(action.spellings[0]);
         let aliases = code_list(action.spellings[1..].iter().map(|alias| action.usage(alias)));
-        format!("| `{usage}` |{} | {} | {aliases} |", action.description, on(action.platforms))
+        format!("| `{usage}` |{} | {} | {aliases} |", action.description, on(action.drivers))
     });
     rows.collect()
 }
 
 fn knobs(are_real: bool) -> Vec<String> {
-    let rows = KNOBS.iter().filter(|knob| (knob.platforms & REAL != 0) == are_real).map(|knob| {
+    let rows = KNOBS.iter().filter(|knob| (knob.drivers & REAL != 0) == are_real).map(|knob| {
         let (names, default) = (code_list(knob.names), knob.default_value());
         let limits = (knob.limits)().join(" to ");
-        format!("| {names} | {default} |{} | {limits} | {} |", knob.description, on(knob.platforms))
+        format!("| {names} | {default} |{} | {limits} | {} |", knob.description, on(knob.drivers))
     });
     rows.collect()
 }
 
-fn on(platforms: Platforms) -> String {
-    if platforms == EVERYWHERE { String::from("all") } else { names(platforms) }
+fn on(drivers: Drivers) -> String {
+    if drivers == EVERYWHERE { String::from("all") } else { names(drivers) }
 }
 
 fn code_list(words: impl IntoIterator<Item = impl std::fmt::Display>) -> String {

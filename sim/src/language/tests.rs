@@ -20,7 +20,8 @@ fn usual_spellings_mean_the_same() {
         ("expect served>=99.5%", "expect served >= 99.5%"),
     ] {
         let expected = printed.replace("; ", "\n") + "\nexpect ok\n";
-        assert_eq!(parse(typed).expect(typed).to_string(), expected);
+        let text = parse(typed).expect(typed).to_string();
+        assert_eq!(text.split_once('\n').expect("it has a level").1, expected);
     }
 }
 
@@ -49,13 +50,17 @@ fn an_error_names_its_line_and_the_alternatives() {
         ("guards nothing", 1, "unknown mutant"),
         ("level world; ---; at 1s heal", 3, "move this line"),
         ("level world; ---;  Members 5", 3, "move this line"),
-        ("delay 0s; think 0s; sync 0s", 2, "no time would pass"),
+        ("drop 5; sessions 1", 2, "`sessions` is not supported on the level core"),
         ("level sky", 1, "core, world or autopilot"),
         ("drop 5; level world", 1, "`drop` is not supported on the level world, only on: core"),
         ("level world; at 1s recover", 2, "only on: autopilot"),
         ("level autopilot; at 1s resize 4", 2, "only 3 machines"),
-        ("level autopilot; at 1s follow-advice", 2, "needs the line `primitive 1`"),
-        ("level autopilot; primitive 1; at 1s recover", 3, "not a primitive step"),
+        ("level autopilot; at 1s follow-advice", 2, "without `primitive 1`, only on: primitive"),
+        (
+            "level autopilot; primitive 1; at 1s recover",
+            3,
+            "with `primitive 1`, only on: autopilot",
+        ),
         ("level autopilot; primitive 1; at 1s set-peers all n1,n4", 3, "only 3 machines"),
         ("level autopilot; primitive 1; at 1s set-peers all n1,n65", 3, "such as n1,n2,n4"),
         ("at 1s set members 5", 1, "cannot be changed"),
@@ -65,6 +70,43 @@ fn an_error_names_its_line_and_the_alternatives() {
     }
     let error = Scenario::parse_for("at 1s tear-write n1", Platform::Real).expect_err("it cannot");
     assert!(error.why.contains("`tear-write n1` is not supported on real processes"), "{error}");
+}
+
+#[test]
+fn a_scenario_runs_on_whole_servers_unless_a_line_needs_another_level() {
+    for (text, level) in [
+        ("at 1s kill leader", Level::World),
+        ("drop 0%", Level::World),
+        ("drop 1%", Level::Core),
+        ("at 1s permit all", Level::Core),
+        ("archive 1s", Level::Core),
+        ("archive 1s; at 5s resize 1", Level::Autopilot),
+        ("primitive 1; at 5s follow-advice", Level::Autopilot),
+        ("level core", Level::Core),
+    ] {
+        let scenario = parse(text).expect(text);
+        assert_eq!(scenario.level, level, "{text}");
+        assert_eq!(Scenario::parse(&scenario.to_string()), Ok(scenario));
+    }
+    let started = "level autopilot; members 2; at 0s start n1; at 0s start n2; at 5s resize 1";
+    assert_eq!(parse("members 2; at 5s resize 1"), parse(started));
+}
+
+#[test]
+fn sizes_are_those_of_production_unless_the_file_says_otherwise() {
+    for (text, sizes) in [
+        ("run 5s", (10_000, 5000, 64 << 20)),
+        ("level core", (10_000, 5000, 64 << 20)),
+        ("miniature 1", (200, 50, 64 << 10)),
+        ("checkpoint 10000; miniature 1", (10_000, 50, 64 << 10)),
+        // A file of version 0.5.0.
+        ("run 5s; ---; 5.600 ok", (200, 50, 64 << 10)),
+    ] {
+        let scenario = parse(text).expect(text);
+        let Knobs { checkpoint, catch_up, segment, .. } = scenario.knobs;
+        assert_eq!((checkpoint, catch_up, segment), sizes, "{text}");
+        assert_eq!(Scenario::parse(&scenario.to_string()), Ok(scenario));
+    }
 }
 
 #[test]

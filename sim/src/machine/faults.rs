@@ -34,6 +34,11 @@ impl ResolvedAction {
         pairs.filter(|(a, b)| a != b)
     }
 
+    /// The first member of its first target.
+    pub(crate) fn this(&self) -> Option<usize> {
+        self.these.first().copied()
+    }
+
     /// Whether it has no effect, because its targets mean no member or no link.
     pub(crate) fn misses(&self) -> bool {
         match self.action.targets().count() {

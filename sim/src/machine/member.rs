@@ -4,6 +4,7 @@ use crate::language::Knobs;
 use crate::machine::random::Random;
 use keel_core::limits::LEASE_CHECKPOINT_INTERVAL;
 use keel_core::node::{AutoCompaction, Config};
+use keel_core::planner::FileOptions;
 use keel_core::{Entry, NodeId, RawEntry};
 use keel_server::config::{CompactionPace, Limits};
 pub(crate) use keel_turmoil::INLINE_PASSWORD_THREADS;
@@ -14,6 +15,12 @@ use std::time::Duration;
 pub(crate) const CLUSTER: u64 = 0x6b65_656c;
 
 const FIRST_ID: u64 = 0x9e37_79b9_7f4a_7c7f;
+
+/// How often `watchers` get a progress notification, on every driver. They check those, too.
+pub(crate) const WATCH_PROGRESS: Duration = Duration::from_millis(500);
+
+/// The default of `--max-snapshots`.
+pub(crate) const CHECKPOINTS_KEPT: usize = 5;
 
 /// The versions that a compaction processes between two pauses, if it pauses.
 const COMPACTION_BATCH: u64 = 3;
@@ -55,16 +62,27 @@ pub(crate) fn memory_of_start(at: usize, boot: u64, knobs: &Knobs) -> usize {
 
 /// The limits of a whole server's `boot`-th start.
 pub(crate) fn limits_of_start(at: usize, boot: u64, knobs: &Knobs) -> Limits {
-    Limits {
-        keepalive_interval: Duration::from_secs(4),
-        keepalive_timeout: Duration::from_secs(1),
-        watch_progress: Duration::from_millis(500),
-        memory_bytes: match memory_of_start(at, boot, knobs) {
-            usize::MAX => Limits::default().memory_bytes,
-            bytes => bytes,
-        },
-        ..Limits::default()
+    let mut limits = Limits::default();
+    if knobs.is_miniature() {
+        limits.keepalive_interval = Duration::from_secs(4);
+        limits.keepalive_timeout = Duration::from_secs(1);
     }
+    if knobs.is_miniature() || knobs.watchers > 0 {
+        limits.watch_progress = WATCH_PROGRESS;
+    }
+    match memory_of_start(at, boot, knobs) {
+        usize::MAX => limits,
+        memory_bytes => Limits { memory_bytes, ..limits },
+    }
+}
+
+/// The sizes and numbers of a member's files.
+pub(crate) fn file_options(knobs: &Knobs) -> FileOptions {
+    let usual = FileOptions { segment_bytes: knobs.segment, ..FileOptions::default() };
+    if !knobs.is_miniature() {
+        return FileOptions { checkpoints_kept: CHECKPOINTS_KEPT, ..usual };
+    }
+    FileOptions { segments_kept: 2, state_bytes: 64 << 10, piece_bytes: 16 << 10, ..usual }
 }
 
 /// The budget of a running member, whose container may be resized every second.

@@ -8,11 +8,12 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Availability {
-    /// The calls that clients made.
+    /// The calls that were due.
     pub calls: u64,
     /// Those that were answered within their timeout.
     pub served: u64,
-    /// The longest time from an attempt to write until any write was acknowledged.
+    /// The longest time from an attempt to write until any write was acknowledged. Only writes that need room count,
+    /// since a full store still takes the others.
     pub longest_gap: Duration,
     /// The leaders that were elected after the first.
     pub elections: u64,
@@ -24,6 +25,8 @@ pub struct Availability {
     pub silent_watches: u64,
     /// The actions that had no effect, such as a refused request or a fault of a leader that did not exist.
     pub missed_actions: u64,
+    /// Each of those, with its time and the reason.
+    pub missed_action_lines: Vec<String>,
 }
 
 impl Availability {

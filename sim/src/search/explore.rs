@@ -1,6 +1,5 @@
 //! Runs many seeds. A seed that fails is saved as a scenario.
 
-use crate::drivers::world::run_twice;
 use crate::language::{Level, Scenario};
 use crate::run::{Coverage, Report, panic_message};
 use crate::search::known_failures::KnownFailure;
@@ -24,7 +23,7 @@ pub struct SeedOutcome {
     pub reached_points: Coverage,
 }
 
-/// With whole servers every n-th seed runs twice, to check that equal scenarios give equal runs.
+/// Every n-th seed runs twice, to check that its saved scenario gives the same run.
 const TWICE: u64 = 16;
 
 /// A run that takes longer (in real time) is stuck in one step: otherwise its own limits would have
@@ -35,17 +34,16 @@ const SEED_TIMEOUT: Duration = Duration::from_secs(3600);
 #[must_use]
 pub fn explore(level: Level, seed: u64) -> SeedOutcome {
     let run = move || {
-        let scenario = Scenario::random(level, seed);
-        match level {
-            Level::World | Level::Autopilot if seed.is_multiple_of(TWICE) => {
-                run_twice(&scenario, None)
-            }
-            _ => scenario.run(),
-        }
+        let (scenario, ended) = Scenario::draft(level, seed).rehearse();
+        let again = || catch_unwind(|| scenario.run());
+        ended.and_then(|report| match seed.is_multiple_of(TWICE) {
+            true => again().map(|other| report.compared_with(&other)),
+            false => Ok(report),
+        })
     };
     let (sender, receiver) = mpsc::channel();
     // After the timeout the receiver is gone.
-    thread::spawn(move || drop(sender.send(catch_unwind(run))));
+    thread::spawn(move || drop(sender.send(run())));
     let Ok(ended) = receiver.recv_timeout(SEED_TIMEOUT) else {
         let failed = Some(String::from("livelock: a step does not end"));
         let (lasted, trace, places) = (Duration::ZERO, 0, Coverage::default());

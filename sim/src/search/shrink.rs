@@ -13,7 +13,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 const NETWORK_SEEDS: u64 = 20;
 
 /// Knobs that stay: a default would not simplify the failure, but make it another one.
-const KEPT_KNOBS: [&str; 3] = ["seed", "network", "timeout"];
+const KEPT_KNOBS: [&str; 4] = ["seed", "network", "miniature", "timeout"];
 
 /// Returns how a scenario fails, if it does.
 type Fails = fn(&Scenario) -> Option<Violation>;
@@ -40,7 +40,9 @@ impl Scenario {
             Some(original) => (original, violation),
             None => (difference(self).ok_or("the scenario does not fail")?, difference),
         };
-        let mut shrinker = Shrinker { smallest: self.clone(), original, fails, tried };
+        let is_survivable = self.is_survivable();
+        let mut shrinker =
+            Shrinker { smallest: self.clone(), original, fails, is_survivable, tried };
         loop {
             let before = shrinker.smallest.clone();
             shrinker.remove_actions();
@@ -56,6 +58,8 @@ struct Shrinker<F> {
     smallest: Scenario,
     original: Violation,
     fails: Fails,
+    /// If the original is, a candidate must be, too: otherwise it would fail for a reason of its own.
+    is_survivable: bool,
     tried: F,
 }
 
@@ -78,7 +82,7 @@ impl<F: FnMut(&Scenario)> Shrinker<F> {
     fn reset_knobs(&mut self) {
         for knob in KNOBS.iter().filter(|knob| !KEPT_KNOBS.contains(&knob.names[0])) {
             let mut plainer = self.smallest.clone();
-            (knob.set)(&mut plainer.knobs, &knob.default_value()).expect("defaults are valid");
+            knob.reset(&mut plainer.knobs);
             // An action may need the knob: a long run, or a fifth member.
             if plainer != self.smallest && Scenario::parse(&plainer.to_string()).is_ok() {
                 self.accept_if_failing(plainer);
@@ -95,7 +99,9 @@ impl<F: FnMut(&Scenario)> Shrinker<F> {
         let other_seeds = if is_outage { 2 } else { NETWORK_SEEDS };
         for network in [candidate.knobs.network].into_iter().chain(1..=other_seeds) {
             candidate.knobs.network = network;
-            if (self.fails)(&candidate).is_some_and(|it| cause(&it) == cause(&self.original)) {
+            if (self.fails)(&candidate).is_some_and(|it| cause(&it) == cause(&self.original))
+                && (!self.is_survivable || candidate.is_survivable())
+            {
                 self.smallest = candidate;
                 return true;
             }

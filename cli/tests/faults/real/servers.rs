@@ -36,10 +36,35 @@ scenarios! { disks in "scenarios" on "keel";
     slow_disks: "slow_disks.txt",
 }
 
-scenarios! { outages in "../../../../sim/scenarios/outages" on "keel";
-    one_link_to_leader_cut: "one-link-to-leader-cut.txt",
-    one_disk_slow: "one-disk-slow.txt",
-    member_cut_off_from_peers: "member-cut-off-from-peers.txt",
+/// A sample of the calibration. The simulator's own tests show that these scenarios pass there.
+mod outages {
+    use super::{Sandbox, assert_contains};
+
+    fn passes_as_simulated(scenario: &str) {
+        let sandbox = Sandbox::new(scenario);
+        let output = sandbox.run(&mut sandbox.unprivileged("calibrate"), 0);
+        assert_contains(&output, "real      ok; ");
+        assert_contains(&output, "1 agree, 0 differ, 0 skipped");
+    }
+
+    #[test]
+    fn one_link_to_leader_cut() {
+        passes_as_simulated(include_str!(
+            "../../../../sim/scenarios/outages/one-link-to-leader-cut.txt"
+        ));
+    }
+
+    #[test]
+    fn one_disk_slow() {
+        passes_as_simulated(include_str!("../../../../sim/scenarios/outages/one-disk-slow.txt"));
+    }
+
+    #[test]
+    fn member_cut_off_from_peers() {
+        passes_as_simulated(include_str!(
+            "../../../../sim/scenarios/outages/member-cut-off-from-peers.txt"
+        ));
+    }
 }
 
 #[test]

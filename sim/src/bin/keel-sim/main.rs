@@ -3,6 +3,7 @@
 #[macro_use]
 mod output;
 
+mod calibrate;
 mod check;
 mod explore;
 mod mutants;
@@ -47,6 +48,13 @@ enum Command {
     Real(real::RealOptions),
     /// Run a program against a real cluster that suffers a scenario's faults, and exit with its code.
     Exec(real::ExecOptions),
+    /// Run scenario files in the simulator and on real processes of keel, and check that the verdicts are equal and
+    /// that the shares of served calls are within 5 points.
+    Calibrate {
+        /// Scenario files. Those that only one of the two can run are skipped.
+        #[arg(required = true)]
+        files: Vec<PathBuf>,
+    },
     /// Run random scenarios, one for each seed, and save the scenarios that fail.
     Explore(ExploreOptions),
     /// Try every sequence of an operator's primitive steps on servers with the autopilot, and save those that fail.
@@ -101,7 +109,7 @@ enum Command {
 fn main() -> ExitCode {
     let CommandLine { mutant, command } = CommandLine::parse();
     let activate = |name: String| match command {
-        Command::Real(_) | Command::Exec(_) => {
+        Command::Real(_) | Command::Exec(_) | Command::Calibrate { .. } => {
             Err(String::from("--mutant is only for simulations"))
         }
         _ => mutants::activate(&name),
@@ -119,6 +127,7 @@ fn execute_command(command: Command) -> Result<ExitCode, String> {
     let has_passed = match command {
         Command::Real(options) => return real::compare(&options),
         Command::Exec(options) => return real::exec(options),
+        Command::Calibrate { files } => return calibrate::calibrate(&files),
         Command::Run { files, overrides } => scenarios::run(&files, &overrides),
         Command::Check(options) => check::check_all(&options),
         Command::Explore(options) => explore::explore_all(&options),

@@ -147,6 +147,8 @@ impl<'a> Comparison<'a> {
             table.push(cells(heading, &report, failure.is_none()));
             all_pass &= failure.is_none();
             remarks.extend(failure.map(|why| format!("{heading}: {why:.FAILURE_CHARS_MAX$}")));
+            let missed = &report.availability.missed_action_lines;
+            remarks.extend(missed.iter().map(|line| format!("{heading}: {line}")));
             if report.has_unseen_revisions {
                 remarks
                     .push(format!("{heading}: compaction outran some checks: raise `retention`"));
@@ -203,7 +205,7 @@ fn read(path: &Path) -> Result<Scenario, String> {
     ScenarioFile::read(path, Some(Platform::Real)).map(|file| file.scenario)
 }
 
-fn server(spec: &str) -> Result<ServerSpec, String> {
+pub(crate) fn server(spec: &str) -> Result<ServerSpec, String> {
     let this = std::env::current_exe().map_err(|error| error.to_string())?;
     ServerSpec::parse(spec, &this.with_file_name("etcd"))
 }
@@ -223,7 +225,9 @@ fn prepare(
 }
 
 /// Runs work to its end, or drops it at a signal, which ends its processes and removes its files.
-fn until_signal(work: impl Future<Output = Result<ExitCode, String>>) -> Result<ExitCode, String> {
+pub(crate) fn until_signal(
+    work: impl Future<Output = Result<ExitCode, String>>,
+) -> Result<ExitCode, String> {
     // Each client has three sockets in this process for each member. Most runs fit the old limit.
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });

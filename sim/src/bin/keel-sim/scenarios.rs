@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 /// What the command line changes in a scenario.
 #[derive(clap::Args, Default, PartialEq)]
 pub(crate) struct Overrides {
-    /// Run on this level (core, world or autopilot), not on the one that the file names.
+    /// Run on this level (core, world or autopilot), not on the one that the file names or needs.
     #[arg(long, value_parser = Level::named)]
     level: Option<Level>,
     /// Run with this seed, not with the one that the file names.
@@ -39,6 +39,7 @@ pub(crate) fn run(paths: &[PathBuf], overrides: &Overrides) -> Result<bool, Stri
             }
         }
         outln!("        {}", report.availability);
+        report.availability.missed_action_lines.iter().for_each(|line| outln!("        {line}"));
     }
     Ok(all_pass)
 }
@@ -49,6 +50,7 @@ pub(crate) fn replay(path: &Path, overrides: &Overrides) -> Result<bool, String>
     for line in &report.event_log {
         outln!("{line}");
     }
+    report.availability.missed_action_lines.iter().for_each(|line| outln!("{line}"));
     outln!("{}", report.availability);
     outln!("{} events, trace {:016x}", report.events, report.trace);
     let again = scenario.run().trace;

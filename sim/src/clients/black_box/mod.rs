@@ -21,7 +21,7 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Such a cluster.
-pub(crate) trait BlackBox: Testbed + Clone + 'static {
+pub(crate) trait BlackBox: Testbed {
     /// Fails the run.
     fn report(&self, violation: Violation);
 

@@ -10,6 +10,9 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::codegen::Service;
 
@@ -29,15 +32,25 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) async fn open<T: Testbed>(testbed: &T, member: usize) -> io::Result<Connection> {
-        let mut builder = Builder::new(LocalExecutor);
-        if let Some(interval) = T::KEEPALIVE {
-            builder
-                .timer(TokioTimer::new())
-                .keep_alive_interval(interval)
-                .keep_alive_timeout(interval);
-        }
-        Connection::build(builder, testbed, member).await
+    pub(crate) async fn open(testbed: &impl Testbed, member: usize) -> io::Result<Connection> {
+        Connection::build(with_keepalive(testbed), testbed, member).await
+    }
+
+    /// Waits for the server's settings, too, as gRPC does before it gives a connection any call. The port of a member
+    /// that is starting takes connections, and says nothing on them.
+    pub(super) async fn open_ready(
+        testbed: &impl Testbed,
+        member: usize,
+    ) -> io::Result<Connection> {
+        let open = async {
+            let (reader, writer) = tokio::io::split(testbed.dial(member).await?);
+            let (on_greeting, greeting) = oneshot::channel();
+            let reader = GreetedReader { reader, on_greeting: Some(on_greeting) };
+            let connection =
+                Connection::over(with_keepalive(testbed), tokio::io::join(reader, writer)).await?;
+            greeting.await.map(|()| connection).map_err(io::Error::other)
+        };
+        timeout(CONNECT_TIMEOUT, open).await?
     }
 
     pub(crate) async fn without_pings(
@@ -65,19 +78,24 @@ impl Connection {
     }
 
     async fn build(
-        mut builder: Builder<LocalExecutor>,
+        builder: Builder<LocalExecutor>,
         testbed: &impl Testbed,
         member: usize,
+    ) -> io::Result<Connection> {
+        let open = async { Connection::over(builder, testbed.dial(member).await?).await };
+        timeout(CONNECT_TIMEOUT, open).await?
+    }
+
+    async fn over(
+        mut builder: Builder<LocalExecutor>,
+        stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     ) -> io::Result<Connection> {
         // h2 forgets a cancelled stream by the machine's clock, and then answers its late frames.
         builder
             .reset_stream_duration(CANCELLED_STREAM_MEMORY)
             .max_concurrent_reset_streams(CANCELLED_STREAMS_MAX);
-        let open = async {
-            let stream = TokioIo::new(testbed.dial(member).await?);
-            builder.handshake(stream).await.map_err(io::Error::other)
-        };
-        let (sender, connection) = tokio::time::timeout(CONNECT_TIMEOUT, open).await??;
+        let (sender, connection) =
+            builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         tokio::task::spawn_local(async move {
             // Pending requests get the error as well.
             let _ = connection.await;
@@ -120,6 +138,35 @@ impl Service<Request<Body>> for Connection {
             request.headers_mut().insert("token", token.clone());
         }
         Box::pin(self.sender.send_request(request))
+    }
+}
+
+fn with_keepalive(testbed: &impl Testbed) -> Builder<LocalExecutor> {
+    let mut builder = Builder::new(LocalExecutor);
+    if let Some(interval) = testbed.keepalive() {
+        builder.timer(TokioTimer::new()).keep_alive_interval(interval).keep_alive_timeout(interval);
+    }
+    builder
+}
+
+/// Tells when a server has sent its first bytes, which hyper does not.
+struct GreetedReader<R> {
+    reader: R,
+    on_greeting: Option<oneshot::Sender<()>>,
+}
+
+impl<R: AsyncRead + Unpin> AsyncRead for GreetedReader<R> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = Pin::new(&mut self.reader).poll_read(cx, buffer);
+        if let Some(on_greeting) = self.on_greeting.take_if(|_| !buffer.filled().is_empty()) {
+            // The attempt to connect may have been given up.
+            let _ = on_greeting.send(());
+        }
+        read
     }
 }
 

@@ -1,23 +1,20 @@
-//! Clients that read and write. Each has one pending operation, at any member, with a deadline. Failed
-//! reads, and requests that no member has received, are retried at another member.
+//! Clients that read and write. Each call goes to any member, and has a deadline. Failed reads, and requests that no
+//! member has received, are retried at another member.
 
-use super::{Connection, Testbed, refusal, send_call};
-use crate::clients::client_model::ClientModel;
-use crate::judge::availability::{CallKind, CallRecord};
+use super::channel::{BACKOFF, Subchannels};
+use super::{Connection, Testbed, call_on_schedule, refusal, send_call};
+use crate::clients::client_model::{ClientModel, QUIET_SUCCESSES, interval};
+use crate::judge::availability::CallKind;
+use crate::machine::random::Random;
 use crate::run::history::{Call, Outcome};
 use keel_core::Instant;
 use keel_tools::redirects::is_unsent;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout_at};
 use tonic::{Code, Status};
 
-/// Successful operations that each client must have in the quiescent phase.
-pub(crate) const QUIET_SUCCESSES: u64 = 3;
-/// Pause between two attempts.
-const BACKOFF: Duration = Duration::from_millis(50);
 /// The error after which Go's client repeats any call, how often it tries, and its pause.
 const NEVER_SENT: &str = "there is no connection available";
 const ATTEMPTS_MAX: usize = 100;
@@ -52,18 +49,25 @@ impl Workload {
 pub(crate) struct LoadClient<T> {
     testbed: T,
     number: usize,
-    model: ClientModel,
-    connections: BTreeMap<usize, Connection>,
-    /// The member that the pending operation has tried last.
-    member: usize,
+    model: RefCell<ClientModel>,
+    channels: Rc<Subchannels<T>>,
     successes: Rc<Cell<u64>>,
+}
+
+/// A call on its way.
+struct Attempt<'a> {
+    operation: usize,
+    call: &'a Call,
+    deadline: tokio::time::Instant,
+    /// The member that it has tried last.
+    member: usize,
 }
 
 impl<T: Testbed> LoadClient<T> {
     pub(crate) fn new(testbed: T, number: usize) -> LoadClient<T> {
-        let model = ClientModel::new(testbed.knobs().seed, number as u64);
-        let (connections, successes) = (BTreeMap::new(), Rc::default());
-        LoadClient { testbed, number, model, connections, member: 0, successes }
+        let model = RefCell::new(ClientModel::new(testbed.knobs().seed, number as u64));
+        let channels = Subchannels::new(testbed.clone());
+        LoadClient { testbed, number, model, channels, successes: Rc::default() }
     }
 
     /// The counter of its successful operations in the quiescent phase.
@@ -71,61 +75,59 @@ impl<T: Testbed> LoadClient<T> {
         Rc::clone(&self.successes)
     }
 
-    /// Runs one operation after the other, until it has its [`QUIET_SUCCESSES`].
-    pub(crate) async fn run(mut self) {
-        while self.successes.get() < QUIET_SUCCESSES {
-            let (call, begun) = (self.choose(), self.testbed.now());
-            let code = self.perform(&call, begun).await;
-            let kind = CallKind::of(&call);
-            let member = (!self.testbed.is_balanced()).then_some(self.member);
-            let record = CallRecord { kind, member, begun, ended: self.testbed.now(), code };
-            self.testbed.monitor().borrow_mut().on_call(record);
-            sleep(self.model.random.span(self.testbed.knobs().think)).await;
+    /// Makes the calls of the run, and then one after the other until it has its [`QUIET_SUCCESSES`].
+    pub(crate) async fn run(self) {
+        let client = Rc::new(self);
+        let (testbed, knobs) = (&client.testbed, client.testbed.knobs());
+        let schedule = Random::stream(knobs.seed, &format!("schedule {}", client.number));
+        call_on_schedule(testbed, schedule, |due| Rc::clone(&client).call(due)).await;
+        while client.successes.get() < QUIET_SUCCESSES {
+            let pause = interval(knobs, &mut client.model.borrow_mut().random);
+            sleep(pause).await;
+            if testbed.is_quiescent() {
+                Rc::clone(&client).call(testbed.now()).await;
+            }
         }
     }
 
-    fn choose(&mut self) -> Call {
-        let testbed = &self.testbed;
+    /// Makes the call that was due at this time, as an operation of the history.
+    async fn call(self: Rc<Self>, due: Instant) {
+        let (testbed, call) = (&self.testbed, self.choose());
+        let open = testbed.monitor().borrow_mut().begin_call(CallKind::of(&call), due);
+        let operation =
+            testbed.history().borrow_mut().begin(self.number, call.clone(), testbed.now());
+        let left = due.after(testbed.knobs().timeout).since(testbed.now());
+        let deadline = tokio::time::Instant::now() + left;
+        let mut attempt = Attempt { operation, call: &call, deadline, member: self.any_member() };
+        let code = match timeout_at(deadline, self.send(&mut attempt)).await {
+            Ok(response) => self.on_response(&attempt, response),
+            Err(_) => {
+                self.model.borrow_mut().on_timeout(&call);
+                Code::DeadlineExceeded
+            }
+        };
+        let member = (!testbed.is_balanced()).then_some(attempt.member);
+        testbed.monitor().borrow_mut().end_call(open, member, testbed.now(), code);
+    }
+
+    fn choose(&self) -> Call {
+        let (testbed, mut model) = (&self.testbed, self.model.borrow_mut());
         let number = testbed.history().borrow().0.len();
         let mut lease = testbed.workload().last_lease.get();
-        let call = self.model.choose(testbed.knobs(), number, testbed.is_quiescent(), &mut lease);
+        let call = model.choose(testbed.knobs(), number, testbed.is_quiescent(), &mut lease);
         testbed.workload().last_lease.set(lease);
         call
     }
 
-    /// Makes a call, as an operation of the history.
-    async fn perform(&mut self, call: &Call, begun: Instant) -> Code {
-        let operation = self.testbed.history().borrow_mut().begin(self.number, call.clone(), begun);
-        let limit = self.testbed.knobs().timeout;
-        let (outcome, code) = match timeout(limit, self.send(operation, call)).await {
-            Ok(Ok(outcome)) => (outcome, Code::Ok),
-            Ok(Err(status)) => (refusal(&status), status.code()),
-            Err(_) => {
-                self.model.on_timeout(call);
-                return Code::DeadlineExceeded;
-            }
-        };
-        self.model.on_response(call, &outcome);
-        if let Outcome::Wrote { revision, changed: true } = outcome {
-            self.testbed.workload().on_acknowledged(revision, self.testbed.now());
-        }
-        if code == Code::Ok && self.testbed.is_quiescent() {
-            self.successes.update(|count| count + 1);
-        }
-        self.testbed.on_outcome(operation, outcome);
-        code
-    }
-
     /// Tries members until one of them responds. A write that may have happened is not retried here.
-    async fn send(&mut self, operation: usize, call: &Call) -> Result<Outcome, Status> {
-        let is_read = matches!(call, Call::Get { .. } | Call::SerializableGet { .. });
-        let deadline = tokio::time::Instant::now() + self.testbed.knobs().timeout;
+    async fn send(&self, attempt: &mut Attempt<'_>) -> Result<Outcome, Status> {
+        let is_read = matches!(attempt.call, Call::Get { .. } | Call::SerializableGet { .. });
         let mut redirections = 0;
-        self.member = self.any_member();
         loop {
-            if let Some(connection) = self.connection().await {
-                self.testbed.on_send(operation, self.member);
-                match send_call(connection, call, deadline - tokio::time::Instant::now()).await {
+            if let Some(connection) = self.connection(attempt) {
+                self.testbed.on_send(attempt.operation, attempt.member);
+                let left = attempt.deadline - tokio::time::Instant::now();
+                match send_call(connection, attempt.call, left).await {
                     // A balancer has made its own retries.
                     response if self.testbed.is_balanced() => return response,
                     // After GOAWAY, gRPC sends it over another connection.
@@ -135,7 +137,7 @@ impl<T: Testbed> LoadClient<T> {
                         if redirections == ATTEMPTS_MAX {
                             return Err(status);
                         }
-                        self.follow_redirection(redirections).await;
+                        self.follow_redirection(attempt, redirections).await;
                         continue;
                     }
                     Err(status) if is_read && status.code() == Code::Unavailable => {}
@@ -143,27 +145,45 @@ impl<T: Testbed> LoadClient<T> {
                 }
             }
             sleep(BACKOFF).await;
-            self.member = self.any_member();
+            attempt.member = self.any_member();
         }
     }
 
-    fn any_member(&mut self) -> usize {
-        *self.model.random.pick(&self.testbed.endpoints_of(self.number))
+    fn on_response(&self, attempt: &Attempt<'_>, response: Result<Outcome, Status>) -> Code {
+        let code = response.as_ref().map_or_else(Status::code, |_| Code::Ok);
+        let outcome = response.unwrap_or_else(|status| refusal(&status));
+        self.model.borrow_mut().on_response(attempt.call, &outcome);
+        if let Outcome::Wrote { revision, changed: true } = outcome {
+            self.testbed.workload().on_acknowledged(revision, self.testbed.now());
+        }
+        if code == Code::Ok && self.testbed.is_quiescent() {
+            self.successes.update(|count| count + 1);
+        }
+        self.testbed.on_outcome(attempt.operation, outcome);
+        code
+    }
+
+    fn any_member(&self) -> usize {
+        *self.model.borrow_mut().random.pick(&self.testbed.endpoints_of(self.number))
     }
 
     /// Like Go's client, it takes the next endpoint, and pauses once it has tried a majority.
-    async fn follow_redirection(&mut self, attempt: usize) {
-        self.member = self.testbed.endpoint_after(self.number, self.member);
-        if attempt.is_multiple_of(self.testbed.endpoints_of(self.number).len() / 2 + 1) {
+    async fn follow_redirection(&self, attempt: &mut Attempt<'_>, redirections: usize) {
+        attempt.member = self.testbed.endpoint_after(self.number, attempt.member);
+        if redirections.is_multiple_of(self.testbed.endpoints_of(self.number).len() / 2 + 1) {
             sleep(GO_BACKOFF).await;
         }
     }
 
-    async fn connection(&mut self) -> Option<Connection> {
-        if !self.connections.get(&self.member).is_some_and(Connection::is_open) {
-            let connection = Connection::open(&self.testbed, self.member).await.ok()?;
-            self.connections.insert(self.member, connection.like_go());
-        }
-        self.connections.get(&self.member).cloned()
+    /// That to the attempt's member if it is ready, or else to any other one, which becomes its member.
+    fn connection(&self, attempt: &mut Attempt<'_>) -> Option<Connection> {
+        self.channels.ready(attempt.member).or_else(|| {
+            let endpoints = self.testbed.endpoints_of(self.number).into_iter();
+            let ready = Vec::from_iter(endpoints.filter(|at| self.channels.ready(*at).is_some()));
+            if !ready.is_empty() {
+                attempt.member = *self.model.borrow_mut().random.pick(&ready);
+            }
+            self.channels.ready(attempt.member)
+        })
     }
 }

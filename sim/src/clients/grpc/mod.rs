@@ -2,14 +2,17 @@
 //! a `LocalSet`, and reach everything else through a [`Testbed`].
 
 mod call;
+mod channel;
 mod connection;
 mod load;
+mod schedule;
 mod session;
 pub(crate) mod watch;
 
 pub(crate) use call::{bounded, origin, refusal, send_call};
 pub(crate) use connection::Connection;
-pub(crate) use load::{LoadClient, QUIET_SUCCESSES, Workload};
+pub(crate) use load::{LoadClient, Workload};
+pub(crate) use schedule::call_on_schedule;
 pub(crate) use session::run_session;
 
 use crate::judge::availability::Monitor;
@@ -21,12 +24,17 @@ use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+/// With it, a client leaves a dead connection within a second.
+pub(crate) const HASTY_KEEPALIVE: Duration = Duration::from_millis(500);
+
 /// The cluster under test, and the records of its run.
-pub(crate) trait Testbed {
+pub(crate) trait Testbed: Clone + 'static {
     type Stream: AsyncRead + AsyncWrite + Unpin + 'static;
 
-    /// The interval and the timeout of HTTP/2 pings during calls. etcd hangs up on a client that pings often.
-    const KEEPALIVE: Option<Duration>;
+    /// The interval and the timeout of HTTP/2 pings during calls. Like Go's client, ours sends none by default.
+    fn keepalive(&self) -> Option<Duration> {
+        self.knobs().is_miniature().then_some(HASTY_KEEPALIVE)
+    }
 
     /// Connects to the client port of a member, counted from zero.
     async fn dial(&self, member: usize) -> io::Result<Self::Stream>;

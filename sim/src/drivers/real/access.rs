@@ -11,7 +11,6 @@ use keel_core::Instant;
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
-use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
@@ -51,8 +50,6 @@ impl ClusterAccess {
 impl Testbed for ClusterAccess {
     type Stream = TcpStream;
 
-    const KEEPALIVE: Option<Duration> = None;
-
     async fn dial(&self, member: usize) -> io::Result<TcpStream> {
         let port = self.cluster.members[member].borrow().client.clone();
         let address = match &self.route {
@@ -66,7 +63,11 @@ impl Testbed for ClusterAccess {
     }
 
     fn endpoints(&self) -> Vec<usize> {
-        self.cluster.voters()
+        let voters = self.cluster.voters();
+        // Nobody owes service at a member that stays isolated.
+        let is_owed = |at: &usize| !(self.is_quiescent() && self.cluster.faults(*at).is_isolated);
+        let owed = Vec::from_iter(voters.iter().copied().filter(is_owed));
+        if owed.is_empty() { voters } else { owed }
     }
 
     fn is_balanced(&self) -> bool {

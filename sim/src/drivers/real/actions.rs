@@ -2,8 +2,11 @@
 
 use super::cluster::RealCluster;
 use super::operator;
+use crate::clients::black_box::POLL_INTERVAL;
+use crate::judge::availability::effects::{Cue, Effect, NO_LEADER};
 use crate::language::{Action, Target};
 use crate::machine::faults::ResolvedAction;
+use crate::machine::membership::MembershipChange;
 use keel_core::Instant;
 use std::io;
 use std::rc::Rc;
@@ -19,6 +22,9 @@ pub(super) async fn play(cluster: Rc<RealCluster>) -> io::Result<()> {
         cluster.actions_left.update(|left| left - 1);
     }
     sleep_until(cluster.knobs().run).await;
+    while cluster.monitor.borrow().has_open_calls() {
+        sleep(POLL_INTERVAL).await;
+    }
     cluster.observe()?;
     cluster.log("all faults end");
     cluster.is_quiescent.set(true);
@@ -34,27 +40,61 @@ fn perform(cluster: &Rc<RealCluster>, action: &Action) -> io::Result<()> {
     let resolve = |target: Target| target.resolve(machines, leader, |at| cluster.runs(at));
     let resolved = ResolvedAction::new(action, resolve);
     cluster.log(&resolved.to_string());
-    cluster.monitor.borrow_mut().on_action(cluster.now(), &resolved);
-    let mut these = resolved.these.iter().copied();
-    let member = |at: usize| cluster.members[at].borrow_mut();
-    let request = |at| cluster.spawn(operator::carry_out(Rc::clone(cluster), action.clone(), at));
-    match action {
-        Action::Kill(_) => these.try_for_each(|at| member(at).kill())?,
-        Action::Stop(_) => these.for_each(|at| member(at).terminate()),
-        Action::Start(_) => these.try_for_each(|at| cluster.start(at))?,
-        Action::FailDisk(_) => these.for_each(|at| member(at).set_disk_failed(true)),
-        Action::WipeDisk(_) => these.try_for_each(|at| member(at).wipe_disk())?,
-        Action::Compact => request(leader.unwrap_or_default()),
-        Action::Defragment(_) => these.filter(|at| cluster.runs(*at)).for_each(request),
-        Action::MoveLeader(_)
-        | Action::Add(_)
-        | Action::AddLearner(_)
-        | Action::Promote(_)
-        | Action::Remove(_) => these.take(1).for_each(request),
-        // The record of the faults describes all others.
-        _ => {}
-    }
+    let recorded = cluster.monitor.borrow_mut().on_action(cluster.now(), &resolved);
+    let effect =
+        if resolved.misses() { recorded } else { carry_out(cluster, &resolved, recorded)? };
+    cluster.monitor.borrow_mut().on_effect(cluster.now(), &resolved, effect);
     apply_faults(cluster)
+}
+
+/// `recorded` is the effect on the record of faults, from which the relay and the disks read most of theirs.
+fn carry_out(
+    cluster: &Rc<RealCluster>,
+    resolved: &ResolvedAction,
+    recorded: Effect,
+) -> io::Result<Effect> {
+    let (mut these, this) = (resolved.these.iter().copied(), resolved.this().unwrap_or_default());
+    let member = |at: usize| cluster.members[at].borrow_mut();
+    let on_processes = Effect::of_change(these.clone().any(|at| cluster.runs(at)));
+    let request = |cue, at| {
+        cluster.spawn(operator::carry_out(Rc::clone(cluster), resolved.action.clone(), cue, at));
+        Effect::Awaits(cue)
+    };
+    Ok(match resolved.action {
+        Action::Kill(_) => these.try_for_each(|at| member(at).kill()).map(|()| on_processes)?,
+        Action::Stop(_) => {
+            these.for_each(|at| member(at).terminate());
+            on_processes
+        }
+        Action::Start(_) => {
+            let can_start = these.clone().any(|at| member(at).can_start());
+            these.try_for_each(|at| cluster.start(at)).map(|()| Effect::of_change(can_start))?
+        }
+        Action::Pause(..) => on_processes,
+        Action::FailDisk(_) => {
+            these.for_each(|at| member(at).set_disk_failed(true));
+            on_processes
+        }
+        Action::WipeDisk(_) => {
+            these.try_for_each(|at| member(at).wipe_disk()).map(|()| Effect::Done)?
+        }
+        Action::Compact => {
+            cluster.leader().map_or(Effect::Missed(NO_LEADER), |at| request(Cue::Compaction, at))
+        }
+        Action::Defragment(_) => {
+            these
+                .filter(|at| cluster.runs(*at))
+                .for_each(|at| _ = request(Cue::Defragmentation, at));
+            Effect::Awaits(Cue::Defragmentation)
+        }
+        Action::MoveLeader(_) if cluster.leader() == Some(this) => Effect::UNCHANGED,
+        Action::MoveLeader(_) => request(Cue::Election, this),
+        Action::Add(_) => request(Cue::Change(MembershipChange::Add), this),
+        Action::AddLearner(_) => request(Cue::Change(MembershipChange::AddLearner), this),
+        Action::Promote(_) => request(Cue::Change(MembershipChange::Promote), this),
+        Action::Remove(_) => request(Cue::Change(MembershipChange::Remove), this),
+        _ => recorded,
+    })
 }
 
 fn apply_faults(cluster: &RealCluster) -> io::Result<()> {

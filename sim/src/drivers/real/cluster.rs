@@ -13,7 +13,6 @@ use crate::machine::member::name;
 use crate::run::Violation;
 use crate::run::history::History;
 use keel_core::Instant;
-use keel_core::limits::SEGMENT_BYTES;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::convert::Infallible;
 use std::fs::{self, File};
@@ -55,9 +54,7 @@ pub(super) struct RealCluster {
 }
 
 impl RealCluster {
-    pub(super) fn new(mut run: RealRun) -> io::Result<RealCluster> {
-        // The monitor derives from it how much disk space a healthy member has.
-        run.scenario.knobs.segment = SEGMENT_BYTES;
+    pub(super) fn new(run: RealRun) -> io::Result<RealCluster> {
         let scratch = ScratchDir::new()?;
         let logs = run.logs.as_deref().unwrap_or(scratch.path());
         let events = fs::create_dir_all(logs)

@@ -109,6 +109,10 @@ impl RealMember {
         matches!(self.seat, Seat::Voter | Seat::Learner)
     }
 
+    pub(super) fn can_start(&self) -> bool {
+        self.is_listed() && (self.running.is_none() || self.is_terminating())
+    }
+
     pub(super) fn pid(&self) -> Option<u32> {
         self.running.as_ref().map(|running| running.process.id())
     }

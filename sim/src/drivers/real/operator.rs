@@ -5,6 +5,7 @@ use super::cluster::RealCluster;
 use super::member::Seat;
 use crate::clients::black_box::BlackBox;
 use crate::clients::grpc::origin;
+use crate::judge::availability::effects::Cue;
 use crate::language::Action;
 use crate::run::history::{Call, Outcome};
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -22,6 +23,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn carry_out(
     cluster: Rc<RealCluster>,
     action: Action,
+    cue: Cue,
     at: usize,
 ) -> io::Result<()> {
     let access = cluster.access(Route::Direct);
@@ -32,8 +34,9 @@ pub(super) async fn carry_out(
             Action::MoveLeader(_) => (move_leader(&access, at).await, false),
             _ => (change_membership(&access, &action, at).await, true),
         };
-        if changes_members && result.is_ok() {
-            cluster.monitor.borrow_mut().on_membership_change();
+        // The members' logs tell of an election.
+        if result.is_ok() && cue != Cue::Election {
+            cluster.monitor.borrow_mut().on_cue(cue, at);
         }
         match &result {
             Ok(()) => cluster.log(&format!("`{action}` is done")),

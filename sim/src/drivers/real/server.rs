@@ -1,7 +1,8 @@
 //! The programs that members run, and the flags that a scenario gives them.
 
 use super::host::process::output_of;
-use crate::language::{Action, Scenario};
+use crate::language::Scenario;
+use crate::machine::member::WATCH_PROGRESS;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -146,18 +147,20 @@ impl ServerProgram {
             format!("--auto-compaction-retention={}ms", knobs.retention.as_millis()),
         ];
         if knobs.watchers > 0 {
-            flags.push(format!("{prefix}watch-progress-notify-interval=500ms"));
+            flags.push(format!(
+                "{prefix}watch-progress-notify-interval={}ms",
+                WATCH_PROGRESS.as_millis()
+            ));
         }
         let runtime = match self.kind {
             ServerKind::Tokio => "tokio",
             ServerKind::Glommio => "glommio",
             ServerKind::Etcd => return flags,
         };
-        let wipes = scenario.actions.iter().any(|(_, it)| matches!(it, Action::WipeDisk(_)));
         flags.extend([
             format!("--runtime={runtime}"),
             format!("--client-memory-bytes={}", knobs.memory),
-            format!("--self-repair={}", wipes && knobs.members > 1),
+            format!("--self-repair={}", scenario.has_self_repair() && knobs.members > 1),
         ]);
         flags
     }

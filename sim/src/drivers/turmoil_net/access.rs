@@ -1,6 +1,7 @@
 //! The members on turmoil's network, as a scenario's clients see them.
 
 use crate::clients::black_box::{BlackBox, POLL_INTERVAL};
+use crate::clients::grpc::HASTY_KEEPALIVE;
 use crate::clients::grpc::{Testbed, Workload};
 use crate::judge::availability::Monitor;
 use crate::language::{Knobs, Scenario};
@@ -45,7 +46,10 @@ impl TurmoilAccess {
 impl Testbed for Rc<TurmoilAccess> {
     type Stream = TcpStream;
 
-    const KEEPALIVE: Option<Duration> = Some(Duration::from_millis(500));
+    /// turmoil never resends a lost packet, so only a ping ends a connection after a partition.
+    fn keepalive(&self) -> Option<Duration> {
+        Some(HASTY_KEEPALIVE)
+    }
 
     async fn dial(&self, member: usize) -> io::Result<TcpStream> {
         TcpStream::connect((name(member), 2379)).await
@@ -53,7 +57,9 @@ impl Testbed for Rc<TurmoilAccess> {
 
     fn endpoints(&self) -> Vec<usize> {
         let is_reachable = |at: &usize| !self.monitor.borrow().faults().member(*at).is_isolated;
-        (0..self.knobs.machines()).filter(is_reachable).collect()
+        let all = 0..self.knobs.machines();
+        let reachable = Vec::from_iter(all.clone().filter(is_reachable));
+        if reachable.is_empty() { all.collect() } else { reachable }
     }
 
     fn now(&self) -> Instant {

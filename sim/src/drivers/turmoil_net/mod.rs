@@ -8,12 +8,14 @@ mod access;
 
 use crate::clients::black_box::{BlackBoxLoad, FinalStore, LoadAccess, POLL_INTERVAL};
 use crate::clients::grpc::Testbed;
+use crate::language::Platform;
 use crate::language::{Action, Knobs, Scenario, Target};
 use crate::machine::faults::{Faults, ResolvedAction};
 use crate::machine::member::{self, name};
 use crate::run::Violation;
 use access::TurmoilAccess;
 use keel_core::Instant;
+use keel_core::planner::FileOptions;
 use keel_host::BoxedTask;
 use keel_turmoil::Cluster;
 use std::rc::Rc;
@@ -30,48 +32,8 @@ const TCP_CAPACITY: usize = 4096;
 /// Whether turmoil has all that a scenario of whole servers needs.
 #[must_use]
 pub fn supports(scenario: &Scenario) -> bool {
-    supported_knobs(&scenario.knobs) == scenario.knobs
-        && scenario.actions.iter().all(|(_, action)| is_supported(action))
-}
-
-/// The same scenario without what turmoil lacks.
-pub(crate) fn restricted(mut scenario: Scenario) -> Scenario {
-    scenario.knobs = supported_knobs(&scenario.knobs);
-    scenario.actions.retain(|(_, action)| is_supported(action));
-    scenario
-}
-
-fn supported_knobs(knobs: &Knobs) -> Knobs {
-    Knobs {
-        spare: 0,
-        naive: 0,
-        holders: 0,
-        redirect: 1,
-        write_back: 0,
-        skew: 0,
-        proxy: 0,
-        rollback: 0,
-        flags: 0,
-        shards: 1,
-        ..knobs.clone()
-    }
-}
-
-fn is_supported(action: &Action) -> bool {
-    matches!(
-        action,
-        Action::Kill(_)
-            | Action::PowerOff(_)
-            | Action::Start(_)
-            | Action::Cut(..)
-            | Action::CutOneWay(..)
-            | Action::Reconnect(..)
-            | Action::Hold(..)
-            | Action::Release
-            | Action::BlockClients(_)
-            | Action::IsolateForever(_)
-            | Action::Heal
-    )
+    let restricted = scenario.clone().restricted_to(Platform::Turmoil);
+    (&restricted.knobs, &restricted.actions) == (&scenario.knobs, &scenario.actions)
 }
 
 /// Runs a scenario that turmoil [`supports`].
@@ -88,6 +50,9 @@ pub fn run(scenario: &Scenario) -> Result<(), Violation> {
         run.perform(action);
     }
     run.run_until(knobs.run)?;
+    while run.access.monitor.borrow().has_open_calls() {
+        run.run_until(run.sim.elapsed() + STEP)?;
+    }
     run.end_faults();
     let stores = run.recover(Rc::clone(&load));
     load.check(run.access.history.take(), stores, !knobs.retention.is_zero())
@@ -206,7 +171,8 @@ fn with_knobs(mut config: keel_server::Config, at: usize, knobs: &Knobs) -> keel
     let keel_core::Config { id, cluster_id, .. } = config.node;
     config.node = keel_core::Config { id, cluster_id, ..member::config(at, knobs) };
     config.compaction_pace = member::compaction_pace(knobs);
-    config.files.segment_bytes = knobs.segment;
+    let FileOptions { cluster, node, .. } = config.files;
+    config.files = FileOptions { cluster, node, ..member::file_options(knobs) };
     config.limits = member::limits_of_start(at, 0, knobs);
     config.with_leader_priority(knobs.leader_priority(at))
 }

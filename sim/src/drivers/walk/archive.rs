@@ -500,8 +500,12 @@ mod tests {
     /// A cluster that was archived without faults.
     fn archived(seed: u64) -> Walk {
         let (archive, run) = (Duration::from_millis(200), Duration::from_secs(2));
-        let mut world =
-            Walk::new(Scenario::without_actions(Knobs { seed, archive, run, ..Knobs::default() }));
+        let mut world = Walk::new(Scenario::without_actions(Knobs {
+            seed,
+            archive,
+            run,
+            ..Knobs::miniature()
+        }));
         world.simulate().expect("nothing is wrong");
         world
     }

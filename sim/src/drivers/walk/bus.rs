@@ -5,6 +5,7 @@ use super::gray_link::GrayLink;
 use super::members::Members;
 use super::timeline::record_sent;
 use super::{WalkEvent, member_name};
+use crate::judge::availability::effects::Cue;
 use crate::judge::invariants::bounds;
 use crate::judge::ways;
 use crate::language::{CoveragePoint, Knobs};
@@ -324,6 +325,11 @@ impl Bus {
         }
     }
 
+    /// Whether a link is cut, also by a fault that has waited for a leader.
+    pub(super) fn has_cuts(&self) -> bool {
+        !self.cuts.is_empty()
+    }
+
     /// Ends all cuts, holds and delays.
     pub(super) fn heal(&mut self, env: &mut Environment) {
         self.cuts.clear();
@@ -333,6 +339,7 @@ impl Bus {
 
     pub(super) fn silence(&mut self, at: usize, members: &Members, env: &mut Environment) {
         env.log_event(&format!("{} is not heard any more", member_name(at)));
+        env.on_cue(Cue::LeaderIsolated, at);
         for other in 0..members.len() {
             self.cut(at, other);
         }

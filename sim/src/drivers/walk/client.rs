@@ -1,65 +1,84 @@
-//! Clients that read and write. Each has one pending operation, at any member, until a response
-//! comes or the timeout expires. Then it sends another operation, or retries.
+//! Clients that read and write. In the run each begins its operations on a schedule, at any member, and gives one up
+//! when its timeout expires. In the quiescent phase it makes one after the other.
 
 use super::WalkEvent;
 use super::environment::Environment;
 use super::members::Members;
-use crate::clients::client_model::ClientModel;
-use crate::judge::availability::{CallKind, CallRecord};
+use crate::clients::client_model::{ClientModel, QUIET_SUCCESSES, interval};
+use crate::judge::availability::effects::Cue;
+use crate::judge::availability::{CallKind, OpenCall};
 use crate::language::{CoveragePoint, Knobs};
 use crate::machine::random::Random;
 use crate::run::history::{Call, History, Operation, Outcome};
 use keel_core::command::Command;
 use keel_core::{Entry, Instant, LeaseId, Payload};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tonic::Code;
 
-/// Successful operations that each client must have in the quiescent phase.
-const QUIET_SUCCESSES: u64 = 3;
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
 
 pub(super) struct Clients {
     all: Vec<WalkClient>,
     history: History,
+    /// By number, which is also the order of their deadlines.
+    pending: BTreeMap<usize, PendingOperation>,
+    /// Whether a check of the deadlines is scheduled. There is only one at a time, since most of
+    /// them find that the operation was finished long ago.
+    has_deadline_check: bool,
     next_lease: i64,
 }
 
 struct WalkClient {
     model: ClientModel,
-    /// Its pending operation.
-    pending_operation: Option<usize>,
-    /// The member to which it was sent.
-    member: usize,
-    /// The deadline of that operation.
-    operation_deadline: Instant,
-    /// Whether a check of the deadline is scheduled. There is only one at a time, since most of
-    /// them find that the operation was finished long ago.
-    has_deadline_check: bool,
     /// Successful operations in the quiescent phase.
     successes: u64,
 }
 
-impl WalkClient {
-    fn new(seed: u64, number: u64) -> WalkClient {
-        let (waits, gives_up, looks, successes) = (None, Instant(0), false, 0);
-        WalkClient {
-            model: ClientModel::new(seed, number),
-            pending_operation: waits,
-            member: 0,
-            operation_deadline: gives_up,
-            has_deadline_check: looks,
-            successes,
-        }
-    }
+struct PendingOperation {
+    call: OpenCall,
+    /// The member to which it was sent.
+    member: usize,
+    deadline: Instant,
 }
 
 impl Clients {
     pub(super) fn new(knobs: &Knobs) -> Clients {
-        let all = (0..knobs.clients).map(|number| WalkClient::new(knobs.seed, number)).collect();
-        Clients { all, history: History::default(), next_lease: 1 }
+        let client =
+            |number| WalkClient { model: ClientModel::new(knobs.seed, number), successes: 0 };
+        Clients {
+            all: (0..knobs.clients).map(client).collect(),
+            history: History::default(),
+            pending: BTreeMap::new(),
+            has_deadline_check: false,
+            next_lease: 1,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
         self.all.len()
+    }
+
+    /// Lets each client begin: at the start of the run, and again in the quiescent phase.
+    pub(super) fn start(&self, env: &mut Environment) {
+        for client in 0..self.all.len() {
+            self.schedule_operation(client, FIRST_PAUSE, env);
+        }
+    }
+
+    fn schedule_operation(&self, client: usize, pause: Duration, env: &mut Environment) {
+        let is_due = match env.is_quiet() {
+            true => self.all[client].successes < QUIET_SUCCESSES,
+            false => env.now().after(pause) < env.end_of_run(),
+        };
+        if is_due {
+            env.schedule_after(pause, WalkEvent::Act { client });
+        }
+    }
+
+    fn schedule_next_operation(&mut self, client: usize, env: &mut Environment) {
+        let pause = interval(env.knobs(), &mut self.all[client].model.random);
+        self.schedule_operation(client, pause, env);
     }
 
     /// Starts a client's next operation.
@@ -69,26 +88,29 @@ impl Clients {
         members: &Members,
         env: &mut Environment,
     ) {
-        if env.is_quiet() && self.all[client].successes >= QUIET_SUCCESSES {
-            return;
-        }
-        let number = self.history.0.len();
+        let (number, now) = (self.history.0.len(), env.now());
         let model = &mut self.all[client].model;
         let call = model.choose(env.knobs(), number, env.is_quiet(), &mut self.next_lease);
-        let operation = self.history.begin(client, call, env.now());
         // Like a real one, the client has no connection to a member that does not run.
         let mut serving = members.serving(env);
         serving.retain(|at| members[*at].running_process.is_some());
-        let mine = &mut self.all[client];
-        mine.pending_operation = Some(operation);
         // If no member serves, the request goes to the first one and fails.
-        let member = if serving.is_empty() { 0 } else { *mine.model.random.pick(&serving) };
-        mine.member = member;
+        let member = if serving.is_empty() { 0 } else { *model.random.pick(&serving) };
+        let open = env.monitor_mut().begin_call(CallKind::of(&call), now);
+        let (operation, deadline) =
+            (self.history.begin(client, call, now), now.after(env.knobs().timeout));
+        self.pending.insert(operation, PendingOperation { call: open, member, deadline });
         let takes = self.client_delay(client, env);
         env.schedule_after(takes, WalkEvent::Request { client, operation, member });
-        let mine = &mut self.all[client];
-        mine.operation_deadline = env.now().after(env.knobs().timeout);
-        self.schedule_deadline_check(client, env);
+        self.schedule_deadline_check(env);
+        if !env.is_quiet() {
+            self.schedule_next_operation(client, env);
+        }
+    }
+
+    /// Whether a client still waits for this operation.
+    pub(super) fn awaits(&self, operation: usize) -> bool {
+        self.pending.contains_key(&operation)
     }
 
     /// A response reaches a client, which may have given up.
@@ -102,63 +124,56 @@ impl Clients {
     ) {
         env.mark(operation as u64);
         let Some(mine) = self.all.get_mut(client) else {
+            if matches!(self.history.0[operation].call, Call::Compact { .. }) && code == Code::Ok {
+                env.on_cue(Cue::Compaction, 0);
+            }
             return self.history.end(operation, env.now(), outcome);
         };
-        if mine.pending_operation != Some(operation) {
-            return;
-        }
-        mine.pending_operation = None;
+        let Some(pending) = self.pending.remove(&operation) else { return };
         mine.model.on_response(&self.history.0[operation].call, &outcome);
-        if matches!(outcome, Outcome::Refused { .. }) {
-            env.count_reached(CoveragePoint::Refused);
-        }
-        let mine = &mut self.all[client];
-        if env.is_quiet() && !matches!(outcome, Outcome::Refused { .. }) {
-            mine.successes += 1;
+        match outcome {
+            Outcome::Refused { .. } => env.count_reached(CoveragePoint::Refused),
+            _ => mine.successes += u64::from(env.is_quiet()),
         }
         self.history.end(operation, env.now(), outcome);
-        self.end_operation(client, operation, code, env);
+        self.end_operation(client, pending, code, env);
     }
 
-    /// Schedules a check of a client's deadline, unless one is scheduled.
-    fn schedule_deadline_check(&mut self, client: usize, env: &mut Environment) {
-        let mine = &mut self.all[client];
-        if mine.pending_operation.is_some()
-            && !std::mem::replace(&mut mine.has_deadline_check, true)
+    /// Schedules a check of the first deadline, unless one is scheduled.
+    fn schedule_deadline_check(&mut self, env: &mut Environment) {
+        if let Some((_, first)) = self.pending.first_key_value()
+            && !std::mem::replace(&mut self.has_deadline_check, true)
         {
-            let then = mine.operation_deadline;
-            env.schedule_at(then, WalkEvent::CheckDeadline { client });
+            env.schedule_at(first.deadline, WalkEvent::CheckDeadlines);
         }
     }
 
-    /// Checks a client's deadline, and gives up an expired operation. It may have happened, or may
-    /// still happen.
-    pub(super) fn check_deadline(&mut self, client: usize, env: &mut Environment) {
-        let mine = &mut self.all[client];
-        mine.has_deadline_check = false;
-        if let Some(operation) =
-            mine.pending_operation.take_if(|_| mine.operation_deadline <= env.now())
+    /// Gives up the operations that have expired. They may have happened, or may still happen.
+    pub(super) fn check_deadlines(&mut self, env: &mut Environment) {
+        while let Some(first) =
+            self.pending.first_entry().filter(|it| it.get().deadline <= env.now())
         {
-            mine.model.on_timeout(&self.history.0[operation].call);
-            return self.end_operation(client, operation, Code::DeadlineExceeded, env);
+            let (operation, pending) = first.remove_entry();
+            let Operation { client, call, .. } = &self.history.0[operation];
+            self.all[*client].model.on_timeout(call);
+            self.end_operation(*client, pending, Code::DeadlineExceeded, env);
         }
-        self.schedule_deadline_check(client, env);
+        self.has_deadline_check = false;
+        self.schedule_deadline_check(env);
     }
 
-    /// Counts an operation, and schedules the client's next one.
     fn end_operation(
         &mut self,
         client: usize,
-        operation: usize,
+        pending: PendingOperation,
         code: Code,
         env: &mut Environment,
     ) {
-        let Operation { call, begun, .. } = &self.history.0[operation];
-        let (kind, member) = (CallKind::of(call), Some(self.all[client].member));
-        env.on_call(CallRecord { kind, member, begun: *begun, ended: env.now(), code });
-        let think = env.knobs().think;
-        let takes = self.all[client].model.random.span(think);
-        env.schedule_after(takes, WalkEvent::Act { client });
+        let now = env.now();
+        env.monitor_mut().end_call(pending.call, Some(pending.member), now, code);
+        if env.is_quiet() {
+            self.schedule_next_operation(client, env);
+        }
     }
 
     /// The delay between a client and a member.
@@ -202,15 +217,8 @@ impl Clients {
 
     /// Whether each client has been served in the quiescent phase; the error says which has not.
     pub(super) fn check_served(&self) -> Result<(), String> {
-        for (at, client) in self.all.iter().enumerate() {
-            if client.successes < QUIET_SUCCESSES {
-                return Err(format!(
-                    "client {at} is not served: it waits for {:?}",
-                    client.pending_operation
-                ));
-            }
-        }
-        Ok(())
+        let unserved = self.all.iter().position(|client| client.successes < QUIET_SUCCESSES);
+        unserved.map_or(Ok(()), |at| Err(format!("client {at} is not served")))
     }
 }
 

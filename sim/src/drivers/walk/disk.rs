@@ -5,9 +5,10 @@ use super::environment::Environment;
 use super::member::{PlanInFlight, Process, ProcessEnd};
 use super::members::Members;
 use super::{WalkEvent, member_id, member_name};
+use crate::judge::availability::effects::Cue;
 use crate::language::CoveragePoint;
 use crate::machine::device::{Device, Fault};
-use crate::machine::member::{CLUSTER, memory_at, parse_entry};
+use crate::machine::member::{CLUSTER, file_options, memory_at, parse_entry};
 use crate::machine::random::Random;
 use crate::run::Violation;
 use keel_core::disk::{Damage, DiskOp, File, Lane};
@@ -239,6 +240,7 @@ impl Disks {
             for op in &plan.ops {
                 if member.count_disk_op() {
                     env.count_reached(CoveragePoint::PowerLostAtStart);
+                    env.on_cue(Cue::PowerLoss, at);
                     member.device.lose_power(std::slice::from_ref(op), &mut self.random);
                     return DiskContents::Nothing("the power fails");
                 }
@@ -384,13 +386,5 @@ pub(super) fn options(at: usize, members: &Members, env: &Environment) -> FileOp
     let files = members[at].device.list();
     let owned = files.iter().any(|(file, _)| matches!(file, File::Segment(_)));
     let (cluster, node) = if owned { (0, NodeId::NONE) } else { (CLUSTER, member_id(at)) };
-    FileOptions {
-        cluster,
-        node,
-        segment_bytes: env.knobs().segment,
-        segments_kept: 2,
-        state_bytes: 64 << 10,
-        piece_bytes: 16 << 10,
-        ..FileOptions::default()
-    }
+    FileOptions { cluster, node, ..file_options(env.knobs()) }
 }

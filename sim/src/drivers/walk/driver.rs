@@ -8,6 +8,7 @@ use super::member::{Process, ProcessEnd};
 use super::oracle::check_health;
 use super::serve::Requester;
 use super::{Walk, WalkEvent, member_id, member_index, member_name};
+use crate::judge::availability::effects::Cue;
 use crate::language::CoveragePoint;
 use crate::run::Violation;
 use keel_core::auth::Token;
@@ -44,6 +45,7 @@ impl Walk {
             match life.end {
                 Some(ProcessEnd::Power) => {
                     self.env.log_event(&format!("{} loses its power", member_name(at)));
+                    self.env.on_cue(Cue::PowerLoss, at);
                     self.disks.lose_power(at, life, &mut self.members, &mut self.env);
                     report_links(at, false, &self.members, &mut self.env);
                     return Ok(());

@@ -2,7 +2,8 @@
 
 use super::WalkEvent;
 use super::queue::Queue;
-use crate::judge::availability::{CallRecord, Monitor};
+use crate::judge::availability::Monitor;
+use crate::judge::availability::effects::{Cue, Effect};
 use crate::judge::invariants::event_rate::Events;
 use crate::language::{CoveragePoint, Knobs, Scenario};
 use crate::machine::faults::{Faults, ResolvedAction};
@@ -68,17 +69,31 @@ impl Environment {
         self.monitor.faults()
     }
 
-    pub(super) fn on_action(&mut self, action: &ResolvedAction) {
+    /// Returns the effect of the action on the record of faults.
+    pub(super) fn on_action(&mut self, action: &ResolvedAction) -> Effect {
         self.log_event(&format!("-- {action}"));
         if let Some(timeline) = &mut self.timeline {
             timeline.actions.push((self.now, action.clone()));
         }
-        self.monitor.on_action(self.now, action);
+        self.monitor.on_action(self.now, action)
     }
 
-    /// Events that wait for a suspended process are scheduled at once, so no suspension may be longer.
-    pub(super) fn end_of_faults(&self) -> Instant {
+    pub(super) fn on_effect(&mut self, action: &ResolvedAction, effect: Effect) {
+        self.monitor.on_effect(self.now, action, effect);
+    }
+
+    pub(super) fn on_cue(&mut self, cue: Cue, member: usize) {
+        self.monitor.on_cue(cue, member);
+    }
+
+    pub(super) fn end_of_run(&self) -> Instant {
         Instant(0).after(self.scenario.knobs.run)
+    }
+
+    /// When the run's last call has ended at the latest. Events that wait for a suspended process are scheduled at
+    /// once, so no suspension may be longer.
+    pub(super) fn end_of_faults(&self) -> Instant {
+        self.end_of_run().after(self.scenario.knobs.timeout)
     }
 
     pub(super) fn begin_quiescence(&mut self) {
@@ -163,16 +178,12 @@ impl Environment {
         &self.monitor
     }
 
-    pub(super) fn on_call(&mut self, call: CallRecord) {
-        self.monitor.on_call(call);
+    pub(super) fn monitor_mut(&mut self) -> &mut Monitor {
+        &mut self.monitor
     }
 
     pub(super) fn on_election(&mut self, leader: usize) {
         self.monitor.on_election(self.now, leader);
-    }
-
-    pub(super) fn on_membership_change(&mut self) {
-        self.monitor.on_membership_change();
     }
 
     pub(super) fn start_timeline(&mut self) {

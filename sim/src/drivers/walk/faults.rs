@@ -1,9 +1,11 @@
-//! Carries out the plan's actions.
+//! Carries out the scenario's actions.
 
 use super::bus::report_links;
+use super::member::Member;
 use super::serve::Requester;
 use super::{Walk, WalkEvent, member_id};
-use crate::language::{Action, Size, Target};
+use crate::judge::availability::effects::{Cue, Effect, NO_COPY, NO_DATA, NO_LEADER};
+use crate::language::{Action, Size};
 use crate::machine::device::Device;
 use crate::machine::faults::ResolvedAction;
 use crate::machine::membership::{MembershipChange, MembershipState};
@@ -13,178 +15,174 @@ use keel_core::{Input, Instant, Order};
 use std::time::Duration;
 
 impl Walk {
-    pub(super) fn run_action(&mut self, number: usize) -> Result<(), Violation> {
-        let action = self.env.scenario().actions[number].1.clone();
-        let resolved = ResolvedAction::new(&action, |target| self.members.resolve_target(target));
-        self.env.on_action(&resolved);
-        match action {
-            Action::Cut(these, those) => {
-                self.pairs(these, those, |world, a, b| world.bus.cut_both(a, b, &mut world.env))
+    pub(super) fn has_consent(&mut self, action: &Action) -> bool {
+        self.consent.as_mut().is_none_or(|consent| consent(action, self.members.redundancy()))
+    }
+
+    pub(super) fn run_action(&mut self, action: &Action) -> Result<(), Violation> {
+        let resolved = ResolvedAction::new(action, |target| self.members.resolve_target(target));
+        let recorded = self.env.on_action(&resolved);
+        let effect =
+            if resolved.misses() { recorded } else { self.carry_out(&resolved, recorded)? };
+        self.env.on_effect(&resolved, effect);
+        Ok(())
+    }
+
+    /// `recorded` is the effect on the monitor's record of faults, from which links and disks read some of theirs.
+    fn carry_out(
+        &mut self,
+        resolved: &ResolvedAction,
+        recorded: Effect,
+    ) -> Result<Effect, Violation> {
+        let (these, this) = (&resolved.these, resolved.this().unwrap_or_default());
+        let runs = |at: &usize| self.members[*at].running_process.is_some();
+        let on_processes = Effect::of_change(these.iter().any(runs));
+        Ok(match resolved.action {
+            Action::Kill(_) | Action::PowerOff(_) => {
+                let power = matches!(resolved.action, Action::PowerOff(_));
+                these.iter().for_each(|at| self.end_process(*at, power));
+                on_processes
             }
-            Action::CutOneWay(these, those) => {
-                self.pairs(these, those, |world, a, b| world.bus.cut(a, b));
+            Action::Start(_) => {
+                let can_start = these.iter().any(|at| self.can_start(*at));
+                these.iter().try_for_each(|at| self.start_again(*at))?;
+                Effect::of_change(can_start)
             }
-            Action::Hold(these, those) => self.pairs(these, those, |world, a, b| {
-                world.bus.hold(a, b);
-                world.bus.hold(b, a);
-            }),
-            // These take effect through the monitor's record of faults.
-            Action::LosePackets(..)
-            | Action::LoseLargePackets(..)
-            | Action::LimitBandwidth(..)
-            | Action::Delay(..)
-            | Action::UnthrottleCpu(_)
-            | Action::HangDisk(_)
-            | Action::FixDisk(_)
-            | Action::SlowDisk(..) => {}
-            Action::Release => self.bus.release(&mut self.env),
-            Action::Heal => self.heal(),
-            Action::BlockClients(these) => {
-                self.each(these, |world, at| world.members[at].hidden = true)
+            Action::Pause(_, time) => {
+                let until = self.env.now().after(time).min(self.env.end_of_faults());
+                self.each(these, |member| member.suspended_until = until);
+                on_processes
             }
-            Action::Kill(these) => self.each(these, |world, at| world.end_process(at, false)),
-            Action::PowerOff(these) => self.each(these, |world, at| world.end_process(at, true)),
-            Action::WipeDisk(these) => self.each(these, |world, at| {
-                world.end_process(at, false);
-                world.members[at].device = Device::default();
-            }),
-            Action::Start(these) => {
-                for at in self.members.resolve_target(these) {
-                    self.start_again(at)?;
+            Action::ThrottleCpu(_, runs, _) => {
+                for &member in these {
+                    let since = self.env.now();
+                    self.env.schedule_after(runs, WalkEvent::Throttle { member, since });
                 }
+                recorded
             }
-            Action::Pause(these, long) => self.each(these, |world, at| {
-                world.members[at].suspended_until =
-                    world.env.now().after(long).min(world.env.end_of_faults());
-            }),
-            Action::FailDisk(these) => {
-                self.each(these, |world, at| world.members[at].device.broken = true);
-            }
-            Action::FillDisk(these) => {
-                self.each(these, |world, at| world.members[at].device.full = true);
-            }
-            Action::LimitDisk(these, Size(bytes)) => {
-                self.each(these, |world, at| world.members[at].device.size = Some(bytes));
-            }
-            Action::FreeDisk(these) => {
-                self.each(these, |world, at| world.members[at].device.free())
-            }
-            Action::ThrottleCpu(these, runs, _) => self.each(these, |world, member| {
-                world
-                    .env
-                    .schedule_after(runs, WalkEvent::Throttle { member, since: world.env.now() });
-            }),
-            Action::MoveLeader(this) => return self.transfer(this),
-            Action::IsolateNextLeader(soon) => self.ambush.isolate_next_leader(soon),
-            Action::KillNextLeader(soon) => self.ambush.kill_next_leader(soon),
-            Action::Set(knob, value) => self.env.set_knob(&knob, &value),
-            Action::Compact => self.compact(),
-            Action::Defragment(these) => return self.defragment(these),
-            Action::Playbook => unreachable!("only the level world has naive clients"),
-            Action::Permit(rights) => return self.permit(rights),
-            Action::IsolateForever(these) => self.each(these, |world, at| {
-                world.members[at].abandoned = true;
-                world.members[at].hidden = true;
-                world.bus.abandon(at);
-            }),
-            Action::SlowLinks(these, times) => {
-                self.each(these, |world, at| world.bus.drag(at, times))
-            }
-            Action::ClockSpeed(these, rate) => {
-                for at in self.members.resolve_target(these) {
+            Action::UnthrottleCpu(_) => recorded,
+            Action::ClockSpeed(_, rate) => {
+                for &at in these {
                     self.members[at].clock.drift(self.env.now(), rate);
                     // A deadline may have passed on the faster clock.
                     self.step_member(at, None)?;
                 }
+                Effect::Done
             }
-            Action::CorruptStateFiles(_) | Action::CorruptChunk(_) => {
-                unreachable!("only whole servers scrub")
+            Action::KillNextLeader(soon) => {
+                self.ambush.kill_next_leader(soon);
+                Effect::Awaits(Cue::LeaderKilled)
             }
-            Action::SetDateBack(..) | Action::SetDateAhead(..) => {
-                unreachable!("a core has no date")
+            Action::IsolateNextLeader(soon) => {
+                self.ambush.isolate_next_leader(soon);
+                Effect::Awaits(Cue::LeaderIsolated)
             }
-            Action::Resize(_)
-            | Action::Recover
-            | Action::ChangeAddress(_)
-            | Action::BreakDns(_)
-            | Action::RevertDiskAtRest(_)
-            | Action::RollBack
-            | Action::SaveSnapshot
-            | Action::RestoreSnapshot
-            | Action::StartNeighbour
-            | Action::StartRestoredCopy
-            | Action::StartClone(_)
-            | Action::StartStaleClone(_)
-            | Action::StartTwin(_)
-            | Action::CloneDisk(..)
-            | Action::NameHost(..)
-            | Action::SwapAddresses(..)
-            | Action::Firewall(..)
-            | Action::SetPeers(..)
-            | Action::MakeNeighbour(_)
-            | Action::MakeUnnamedNeighbour(_)
-            | Action::FollowAdvice
-            | Action::StartWebServer
-            | Action::StartNewHost
-            | Action::StartSecondCluster
-            | Action::MoveToNeighbour
-            | Action::RevertMove
-            | Action::Rename(_)
-            | Action::UpdateMember(_)
-            | Action::ToggleAutopilot(_)
-            | Action::ReuseAddress(_)
-            | Action::RedirectDns(..) => unreachable!("only the level autopilot has this"),
-            Action::Stop(_) => unreachable!("only whole servers stop gracefully"),
-            Action::FreezeDisk(_) => unreachable!("only real processes have this"),
-            Action::TearWrite(these) => {
-                self.each(these, |world, at| world.members[at].device.truncates_next_write = true);
+            Action::Set(ref knob, ref value) => {
+                let before = self.env.knobs().clone();
+                self.env.set_knob(knob, value);
+                Effect::of_change(before != *self.env.knobs())
             }
-            Action::PowerOffAt(these, nth) => {
-                self.each(these, |world, at| world.members[at].power_loss_in = Some(nth));
-            }
-            Action::Corrupt(these) => self.each(these, Walk::rot),
-            Action::CorruptNow(these) => self.each(these, |world, at| {
-                world.disks.rot(&mut world.members[at].device);
-            }),
-            Action::CopyDisk(these) => self.each(these, |world, at| {
-                let member = &mut world.members[at];
-                member.saved_device = Some(member.device.clone());
-            }),
-            Action::RevertDisk(these) => self.each(these, |world, at| {
-                world.end_process(at, false);
-                let member = &mut world.members[at];
-                member.device = member.saved_device.clone().unwrap_or_default();
-            }),
-            Action::IgnoreSyncs(these) => self.each(these, |world, at| {
-                world.members[at].device.ignores_syncs = true;
-            }),
-            Action::Reconnect(these, those) => self.pairs(these, those, |world, a, b| {
-                world.bus.end_cut(a, b);
-                world.bus.end_cut(b, a);
-            }),
-            Action::Add(this) => return self.reconfigure(this, MembershipChange::Add),
-            Action::AddLearner(this) => {
-                return self.reconfigure(this, MembershipChange::AddLearner);
-            }
-            Action::Promote(this) => return self.reconfigure(this, MembershipChange::Promote),
-            Action::Remove(this) => return self.reconfigure(this, MembershipChange::Remove),
-        }
-        Ok(())
+            Action::MoveLeader(_) => self.transfer(this)?,
+            Action::Compact => self.compact(),
+            Action::Defragment(_) => self.defragment(these)?,
+            Action::Permit(rights) => self.permit(rights)?,
+            Action::Add(_) => self.reconfigure(this, MembershipChange::Add)?,
+            Action::AddLearner(_) => self.reconfigure(this, MembershipChange::AddLearner)?,
+            Action::Promote(_) => self.reconfigure(this, MembershipChange::Promote)?,
+            Action::Remove(_) => self.reconfigure(this, MembershipChange::Remove)?,
+            _ => (self.change_links(resolved, recorded))
+                .or_else(|| self.change_disks(resolved, recorded, on_processes))
+                .unwrap_or_else(|| unreachable!("the level core lacks `{resolved}`")),
+        })
     }
 
-    fn each(&mut self, target: Target, act: impl Fn(&mut Walk, usize)) {
-        for at in self.members.resolve_target(target) {
-            act(self, at);
+    /// `None` if the action is not about links.
+    fn change_links(&mut self, resolved: &ResolvedAction, recorded: Effect) -> Option<Effect> {
+        let (these, pairs) = (&resolved.these, resolved.pairs());
+        let both_ways = resolved.pairs().flat_map(|(a, b)| [(a, b), (b, a)]);
+        match resolved.action {
+            Action::Cut(..) => pairs.for_each(|(a, b)| self.bus.cut_both(a, b, &mut self.env)),
+            Action::CutOneWay(..) => pairs.for_each(|(a, b)| self.bus.cut(a, b)),
+            Action::Reconnect(..) => both_ways.for_each(|(a, b)| self.bus.end_cut(a, b)),
+            Action::Hold(..) => both_ways.for_each(|(a, b)| self.bus.hold(a, b)),
+            Action::Release => self.bus.release(&mut self.env),
+            Action::BlockClients(_) => self.each(these, |member| member.hidden = true),
+            Action::IsolateForever(_) => {
+                self.each(these, |member| (member.abandoned, member.hidden) = (true, true));
+                these.iter().for_each(|at| self.bus.abandon(*at));
+            }
+            Action::SlowLinks(_, factor) => {
+                these.iter().for_each(|at| self.bus.drag(*at, factor));
+                return Some(Effect::Done);
+            }
+            Action::Heal => {
+                let effect = if self.bus.has_cuts() { Effect::Done } else { recorded };
+                self.heal();
+                return Some(effect);
+            }
+            Action::LosePackets(..)
+            | Action::LoseLargePackets(..)
+            | Action::LimitBandwidth(..)
+            | Action::Delay(..) => {}
+            _ => return None,
         }
+        Some(recorded)
     }
 
-    fn pairs(&mut self, these: Target, those: Target, act: impl Fn(&mut Walk, usize, usize)) {
-        let those = self.members.resolve_target(those);
-        for a in self.members.resolve_target(these) {
-            for b in those.iter().copied().filter(|b| *b != a) {
-                act(self, a, b);
+    /// `None` if the action is not about disks.
+    fn change_disks(
+        &mut self,
+        resolved: &ResolvedAction,
+        recorded: Effect,
+        on_processes: Effect,
+    ) -> Option<Effect> {
+        let these = &resolved.these;
+        let mut each = |effect, change: &dyn Fn(&mut Member)| {
+            self.each(these, change);
+            effect
+        };
+        Some(match resolved.action {
+            Action::HangDisk(_) | Action::FixDisk(_) | Action::SlowDisk(..) => recorded,
+            Action::FillDisk(_) => each(recorded, &|it| it.device.full = true),
+            Action::LimitDisk(_, Size(bytes)) => each(recorded, &|it| it.device.size = Some(bytes)),
+            Action::FreeDisk(_) => each(recorded, &|it| it.device.free()),
+            Action::FailDisk(_) => each(on_processes, &|it| it.device.broken = true),
+            Action::TearWrite(_) => each(Effect::Done, &|it| it.device.truncates_next_write = true),
+            Action::IgnoreSyncs(_) => each(Effect::Done, &|it| it.device.ignores_syncs = true),
+            Action::CopyDisk(_) => {
+                each(Effect::Done, &|it| it.saved_device = Some(it.device.clone()))
             }
-        }
+            Action::PowerOffAt(_, nth) => {
+                each(Effect::Awaits(Cue::PowerLoss), &|it| it.power_loss_in = Some(nth))
+            }
+            Action::Corrupt(_) => each(Effect::Awaits(Cue::FlippedBit), &|it| it.rot_due = true),
+            Action::CorruptNow(_) => {
+                let flipped =
+                    these.iter().filter(|at| self.disks.rot(&mut self.members[**at].device));
+                Effect::done_or(flipped.count() > 0, NO_DATA)
+            }
+            Action::WipeDisk(_) => {
+                these.iter().for_each(|at| self.replace_disk(*at, Device::default()));
+                Effect::Done
+            }
+            Action::RevertDisk(_) => {
+                let copy = |at: &usize| Some((*at, self.members[*at].saved_device.clone()?));
+                let copies: Vec<_> = these.iter().filter_map(copy).collect();
+                let effect = Effect::done_or(!copies.is_empty(), NO_COPY);
+                copies.into_iter().for_each(|(at, copy)| self.replace_disk(at, copy));
+                effect
+            }
+            _ => return None,
+        })
+    }
+
+    fn each(&mut self, these: &[usize], change: impl Fn(&mut Member)) {
+        these.iter().for_each(|at| change(&mut self.members[*at]));
+    }
+
+    fn replace_disk(&mut self, at: usize, device: Device) {
+        self.end_process(at, false);
+        self.members[at].device = device;
     }
 
     /// Ends all cuts, holds and delays.
@@ -214,13 +212,13 @@ impl Walk {
         }
     }
 
+    fn can_start(&self, at: usize) -> bool {
+        let Member { running_process, membership, repair, .. } = &self.members[at];
+        running_process.is_none() && *membership == MembershipState::In && repair.is_none()
+    }
+
     pub(super) fn start_again(&mut self, at: usize) -> Result<(), Violation> {
-        if self.members[at].running_process.is_some()
-            || self.members[at].membership != MembershipState::In
-        {
-            return Ok(());
-        }
-        if self.members[at].repair.is_some() {
+        if !self.can_start(at) {
             return Ok(());
         }
         // A broken disk was replaced by one with the same content; a full one stays full.
@@ -232,35 +230,31 @@ impl Walk {
         Ok(())
     }
 
-    /// Flips a bit on a disk: only on one disk at a time, and only if the other members can restore
-    /// the data. No cluster survives two damaged disks of three.
-    fn rot(&mut self, at: usize) {
-        self.members[at].rot_due = !self.members.is_damaged() && self.members.voters() > 2;
-    }
-
-    fn transfer(&mut self, to: Target) -> Result<(), Violation> {
-        let Some(to) = self.members.resolve_target(to).first().copied() else { return Ok(()) };
-        let Some(from) = self.members.leader() else { return Ok(()) };
+    fn transfer(&mut self, to: usize) -> Result<Effect, Violation> {
+        let Some(from) = self.members.leader() else { return Ok(Effect::Missed(NO_LEADER)) };
         let ticket = self.env.ticket();
         let order = Order::MoveLeader { to: member_id(to) };
-        self.submit_request(from, ticket, Requester::Plan, Input::Admin { ticket, order })
+        self.submit_request(from, ticket, Requester::Plan, Input::Admin { ticket, order })?;
+        Ok(if from == to { Effect::UNCHANGED } else { Effect::Awaits(Cue::Election) })
     }
 
-    fn defragment(&mut self, these: Target) -> Result<(), Violation> {
-        for at in self.members.resolve_target(these) {
+    fn defragment(&mut self, these: &[usize]) -> Result<Effect, Violation> {
+        for &at in these {
             if self.members.is_awake(at, &self.env) {
-                let ticket = self.env.ticket();
-                self.submit_request(at, ticket, Requester::Plan, Input::Defragment { ticket })?;
+                let (ticket, requester) =
+                    (self.env.ticket(), Requester::Action(Cue::Defragmentation));
+                self.submit_request(at, ticket, requester, Input::Defragment { ticket })?;
             }
         }
-        Ok(())
+        Ok(Effect::Awaits(Cue::Defragmentation))
     }
 
-    fn compact(&mut self) {
-        let Some(member) = self.members.leader() else { return };
+    fn compact(&mut self) -> Effect {
+        let Some(member) = self.members.leader() else { return Effect::Missed(NO_LEADER) };
         let revision = self.oracle.committed_history().last_revision();
         let operation = self.clients.begin_unowned(Call::Compact { revision }, self.env.now());
         let request = WalkEvent::Request { client: usize::MAX, operation, member };
         self.env.schedule_after(Duration::from_millis(1), request);
+        Effect::Awaits(Cue::Compaction)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::archive::Archiver;
 use super::disk::LastCommit;
+use super::member_id;
 use super::oracle::{OwnAlarm, StepTimes};
 use super::recorder::RecordedNode;
 use super::repair::RepairProgress;
@@ -15,6 +16,7 @@ use crate::judge::invariants::tokens::IssuedTokens;
 use crate::language::Knobs;
 use crate::machine::clock::Clock;
 use crate::machine::device::{Device, Fault};
+use crate::machine::member::WATCH_PROGRESS;
 use crate::machine::membership::MembershipState;
 use crate::machine::random::Random;
 use keel_core::auth::Tokens;
@@ -128,11 +130,10 @@ impl Process {
         planner: Planner,
         space: SpaceBudget,
         resources: Resources,
+        knobs: &Knobs,
     ) -> Process {
         let view = node.view();
-        // The second member's steps are so small that transactions are too large for them.
-        let step_limit = if node.status().id == NodeId(2) { 3 } else { WATCH_STEP_MAX };
-        let hub = Hub::new(hub(step_limit), view.clone()).with_step_limit(step_limit);
+        let hub = hub(node.status().id, view.clone(), knobs);
         let (asked, log, bulk, wake, end) = (OpenTickets::default(), None, None, None, None);
         Process {
             node,
@@ -207,14 +208,21 @@ impl Member {
     }
 }
 
-/// A hub with small limits, so that fragments, catch-up and waiting also occur in a small store.
-fn hub(step_limit: usize) -> watch::HubConfig {
-    watch::HubConfig {
-        progress_interval: Duration::from_millis(500),
+fn hub(id: NodeId, view: View, knobs: &Knobs) -> Hub {
+    let usual =
+        watch::HubConfig { progress_interval: WATCH_PROGRESS, ..watch::HubConfig::default() };
+    if !knobs.is_miniature() {
+        return Hub::new(usual, view);
+    }
+    // The second member's steps are so small that transactions are too large for them.
+    let (step_limit, scan_max) = if id == member_id(1) { (3, 2) } else { (WATCH_STEP_MAX, 8) };
+    // With these, fragments, catch-up and waiting also occur in a small store.
+    let small = watch::HubConfig {
         fragment_bytes: 64,
         answer_bytes: 512,
-        scan_max: if step_limit < WATCH_STEP_MAX { 2 } else { 8 },
+        scan_max,
         catch_up_max: 2,
-        ..watch::HubConfig::default()
-    }
+        ..usual
+    };
+    Hub::new(small, view).with_step_limit(step_limit)
 }

@@ -6,6 +6,7 @@ use super::users::client_user;
 use super::{member_index, member_name};
 use crate::language::{Knobs, Target};
 use crate::machine::membership::MembershipState;
+use crate::machine::membership::Redundancy;
 use crate::run::Violation;
 use keel_core::auth::Identity;
 use keel_core::members::Cluster;
@@ -57,19 +58,19 @@ impl Members {
         target.resolve(self.all.len(), self.leader(), |at| self.all[at].running_process.is_some())
     }
 
-    /// Whether any member has a damaged disk, or may find that it has.
-    pub(super) fn is_damaged(&self) -> bool {
-        self.all.iter().any(|member| member.rot_due || member.rotten || member.repair.is_some())
-    }
-
-    /// The number of voters that remain, according to the member that knows the fewest: changes may
-    /// be pending.
-    pub(super) fn voters(&self) -> usize {
+    /// What the cluster would have left without a member. Each member has a log from its first start on.
+    pub(super) fn redundancy(&self) -> Redundancy {
         let stays = |id: &NodeId| !self.all[member_index(*id)].removal_requested;
         let lives = self.all.iter().filter_map(|member| member.running_process.as_ref());
-        let counts =
+        let voters =
             lives.map(|life| life.node.view().cluster.voters().filter(|(id, _)| stays(id)).count());
-        counts.min().unwrap_or(0)
+        let is_damaged =
+            |member: &Member| member.rot_due || member.rotten || member.repair.is_some();
+        Redundancy {
+            other_voters: voters.min().unwrap_or(0).saturating_sub(1),
+            is_unsettled: self.all.iter().any(is_damaged),
+            lacks_a_log: false,
+        }
     }
 
     /// The cluster, according to the member that has applied most.

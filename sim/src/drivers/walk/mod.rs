@@ -40,9 +40,11 @@ mod variety;
 mod watcher;
 mod ways;
 
+use crate::judge::availability::effects::Cue;
 use crate::judge::invariants::{bounds, equal};
 use crate::language::Scenario;
 use crate::machine::member::{id as member_id, name as member_name, number as member_index};
+use crate::machine::membership::Consent;
 use crate::machine::random::Random;
 use crate::run::{Report, Violation};
 use ambush::Ambush;
@@ -98,8 +100,8 @@ enum WalkEvent {
         outcome: crate::run::history::Outcome,
         code: tonic::Code,
     },
-    /// A client checks the deadline of its operation.
-    CheckDeadline { client: usize },
+    /// The clients check the deadlines of their operations.
+    CheckDeadlines,
     /// A member with a damaged disk takes the next step of its repair.
     Repair { member: usize },
     /// A member's archiver takes its next step.
@@ -114,13 +116,16 @@ enum WalkEvent {
     Throttle { member: usize, since: Instant },
     /// A watcher has read a response.
     ResponseRead { watcher: usize, stream: StreamId, bytes: usize },
-    /// The scenario's next action.
-    Action { number: usize },
 }
 
 /// Runs a scenario.
 pub(crate) fn run(scenario: &Scenario) -> Report {
     Walk::new(scenario.clone()).run()
+}
+
+/// Runs a scenario with only those actions that get consent.
+pub(crate) fn run_with_consent(scenario: &Scenario, consent: Consent) -> Report {
+    Walk { consent: Some(consent), ..Walk::new(scenario.clone()) }.run()
 }
 
 /// Runs a scenario, and records the inputs of each process of each member.
@@ -148,6 +153,7 @@ struct Walk {
     variety: Random,
     /// The finished recordings of processes, if inputs are recorded.
     finished: Option<FinishedRecordings>,
+    consent: Option<Consent>,
 }
 
 impl Walk {
@@ -167,6 +173,7 @@ impl Walk {
             turns: Random::stream(seed, "turns"),
             variety: Random::stream(seed, "variety"),
             finished: None,
+            consent: None,
             env: Environment::new(scenario),
         }
     }
@@ -181,9 +188,7 @@ impl Walk {
         for member in 0..self.env.first_members() {
             self.start_again(member)?;
         }
-        for client in 0..self.clients.len() {
-            self.env.schedule_after(Duration::from_millis(10), WalkEvent::Act { client });
-        }
+        self.clients.start(&mut self.env);
         for watcher in 0..self.watchers.len() {
             self.env.schedule_after(Duration::from_millis(10), WalkEvent::Watch { watcher });
         }
@@ -191,18 +196,33 @@ impl Walk {
             self.env.schedule_after(Duration::from_millis(10), WalkEvent::AnyRequest);
         }
         self.sampler.schedule_samples(&mut self.env);
-        for number in 0..self.env.scenario().actions.len() {
-            let at = Instant(0).after(self.env.scenario().actions[number].0);
-            self.env.schedule_at(at, WalkEvent::Action { number });
+        for (at, action) in self.env.scenario().actions.clone() {
+            self.run_until(Instant(0).after(at).min(self.env.end_of_run()))?;
+            if self.has_consent(&action) {
+                self.run_action(&action)?;
+            }
         }
-        self.run_until(Instant(0).after(self.env.knobs().run))?;
+        self.run_until(self.env.end_of_run())?;
         self.env.monitor().check_final_health(|at| {
             Some(self.members[at].running_process.as_ref()?.node.health())
         })?;
+        self.await_last_calls()?;
         self.run_quiescent_phase()?;
         self.check_history()?;
         self.env.monitor().check()?;
         self.env.monitor().check_relay()
+    }
+
+    /// Lets the faults last while a call of the run is open, or while events wait for a suspended process.
+    fn await_last_calls(&mut self) -> Result<(), Violation> {
+        loop {
+            let (now, end) = (self.env.now(), self.env.end_of_faults());
+            let is_suspended = self.members.iter().any(|member| member.suspended_until > now);
+            if now >= end || !(is_suspended || self.env.monitor().has_open_calls()) {
+                return Ok(());
+            }
+            self.run_until(now.after(self.env.knobs().tick).min(end))?;
+        }
     }
 
     /// Processes all events until `end`.
@@ -245,8 +265,8 @@ impl Walk {
                 self.clients.on_client_response(client, operation, outcome, code, &mut self.env);
                 Ok(())
             }
-            WalkEvent::CheckDeadline { client } => {
-                self.clients.check_deadline(client, &mut self.env);
+            WalkEvent::CheckDeadlines => {
+                self.clients.check_deadlines(&mut self.env);
                 Ok(())
             }
             WalkEvent::Throttle { member, since } => {
@@ -265,6 +285,7 @@ impl Walk {
             WalkEvent::Strike { member } => {
                 if !self.env.is_quiet() {
                     self.env.log_event(&format!("{} is struck", member_name(member)));
+                    self.env.on_cue(Cue::LeaderKilled, member);
                     self.end_process(member, false);
                 }
                 Ok(())
@@ -272,7 +293,6 @@ impl Walk {
             WalkEvent::ResponseRead { watcher, stream, bytes } => {
                 self.on_response_read(watcher, stream, bytes)
             }
-            WalkEvent::Action { number } => self.run_action(number),
         }
     }
 

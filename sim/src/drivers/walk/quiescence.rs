@@ -20,6 +20,7 @@ impl Walk {
     /// Ends every fault, and waits until the cluster has recovered.
     pub(super) fn run_quiescent_phase(&mut self) -> Result<(), Violation> {
         self.env.begin_quiescence();
+        self.clients.start(&mut self.env);
         self.ambush = Ambush::default();
         self.heal();
         for at in 0..self.members.len() {

@@ -4,7 +4,8 @@ use super::bus::report_links;
 use super::environment::Environment;
 use super::serve::Requester;
 use super::{Walk, member_id, member_name};
-use crate::language::{CoveragePoint, Target};
+use crate::judge::availability::effects::{Cue, Effect, NO_LEADER};
+use crate::language::CoveragePoint;
 use crate::machine::member::{CLUSTER, url};
 use crate::machine::membership::{MembershipChange, MembershipState};
 use crate::run::Violation;
@@ -18,11 +19,10 @@ impl Walk {
     /// Asks the leader for a change. An added member starts at once.
     pub(super) fn reconfigure(
         &mut self,
-        whom: Target,
+        at: usize,
         wish: MembershipChange,
-    ) -> Result<(), Violation> {
-        let Some(at) = self.members.resolve_target(whom).first().copied() else { return Ok(()) };
-        let Some(leader) = self.members.leader() else { return Ok(()) };
+    ) -> Result<Effect, Violation> {
+        let Some(leader) = self.members.leader() else { return Ok(Effect::Missed(NO_LEADER)) };
         let id = member_id(at);
         let (step, context) = match wish {
             MembershipChange::Add => {
@@ -33,12 +33,6 @@ impl Walk {
                 (ChangeStep::AddLearner(id), members::member_json(id, &learner))
             }
             MembershipChange::Promote => (ChangeStep::AddVoter(id), members::promotion(id)),
-            // With two voters, the remaining one may need the vote of the removed one: if either is
-            // gone, the cluster may be stuck, as with etcd. And no member may be removed while
-            // another one needs a majority to repair its disk.
-            MembershipChange::Remove if self.members.voters() < 3 || self.members.is_damaged() => {
-                return Ok(());
-            }
             MembershipChange::Remove => {
                 self.members[at].removal_requested = true;
                 (ChangeStep::Remove(id), String::new())
@@ -49,20 +43,20 @@ impl Walk {
         self.submit_request(
             leader,
             ticket,
-            Requester::Change(wish),
+            Requester::Change(wish, at),
             Input::Reconfigure { ticket, bytes, change },
         )?;
         let comes = matches!(wish, MembershipChange::Add | MembershipChange::AddLearner);
         if comes && self.members[at].membership == MembershipState::NeverStarted {
             self.members[at].membership = MembershipState::In;
-            return self.start_again(at);
+            self.start_again(at)?;
         }
-        Ok(())
+        Ok(Effect::Awaits(Cue::Change(wish)))
     }
 
     /// A change was committed.
-    pub(super) fn changed(&mut self, wish: MembershipChange) {
-        self.env.on_membership_change();
+    pub(super) fn changed(&mut self, wish: MembershipChange, at: usize) {
+        self.env.on_cue(Cue::Change(wish), at);
         match wish {
             MembershipChange::Add | MembershipChange::AddLearner => {
                 self.env.count_reached(CoveragePoint::Joined)

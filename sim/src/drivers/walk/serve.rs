@@ -3,13 +3,15 @@
 
 use super::member::Process;
 use super::users::read_by_client;
-use super::{Walk, WalkEvent};
+use super::{Walk, WalkEvent, member_index};
 use crate::clients::client_model::is_transient;
 use crate::clients::requests::{both, swap};
+use crate::judge::availability::effects::Cue;
 use crate::machine::membership::MembershipChange;
 use crate::run::Violation;
 use crate::run::history::{Call, Outcome};
 use bytes::Bytes;
+use keel_core::NodeId;
 use keel_core::auth::Identity;
 use keel_core::command::{Command, OpReply, Refusal, Reply};
 use keel_core::entry::EntryKind;
@@ -23,7 +25,11 @@ use keel_wire::messages::refusal::status;
 use keel_wire::messages::wire::etcdserverpb as pb;
 use prost::Message;
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::Code;
+
+/// Two members that take each other for the leader must not stop the time.
+const FORWARDING_MIN: Duration = Duration::from_micros(100);
 
 /// The sender of a request.
 #[derive(Clone, Copy, Debug)]
@@ -36,8 +42,10 @@ pub(super) enum Requester {
     Sample,
     /// The plan itself.
     Plan,
-    /// A change of the membership.
-    Change(MembershipChange),
+    /// An action that takes effect if this member accepts the request.
+    Action(Cue),
+    /// A change of the membership, of this member.
+    Change(MembershipChange, usize),
     /// A damaged member, for its repair.
     Repair(usize),
     /// The member's own archiver.
@@ -160,6 +168,20 @@ impl Walk {
             (reply, _) => reply,
         };
         match (asked.requester, reply) {
+            // A server passes a renewal on to its leader, and goes on asking while the client waits.
+            (Requester::Client(client, operation), Err(Refusal::NotPrimary))
+                if self.clients.awaits(operation) =>
+            {
+                let leader = Some(life.node.status().leader)
+                    .filter(|id| *id != NodeId::NONE)
+                    .map(member_index);
+                let (member, pause) =
+                    match leader.filter(|it| *it != at && self.bus.can_reach(at, *it)) {
+                        Some(leader) => (leader, self.env.knobs().delay.max(FORWARDING_MIN)),
+                        None => (at, self.env.knobs().tick),
+                    };
+                self.env.schedule_after(pause, WalkEvent::Request { client, operation, member });
+            }
             (Requester::Client(client, operation), reply) => {
                 let call = self.clients.history().0[operation].call.clone();
                 let reply = match (reply, &call) {
@@ -178,12 +200,13 @@ impl Walk {
                     archiver.on_reply(self.env.now(), reply, life.node.status().applied);
                 }
             }
-            (Requester::Change(wish), Ok(_)) => self.changed(wish),
+            (Requester::Action(cue), Ok(_)) => self.env.on_cue(cue, at),
+            (Requester::Change(wish, member), Ok(_)) => self.changed(wish, member),
             (Requester::Sample, Ok(Reply::Export(state))) => {
                 self.sampler.on_sample(state, &self.oracle, &mut self.env)?
             }
             (Requester::AnyRead, Ok(Reply::Point(view))) => self.read_anything(at, &view)?,
-            (Requester::Repair(_) | Requester::Change(_), Err(_))
+            (Requester::Repair(_) | Requester::Action(_) | Requester::Change(..), Err(_))
             | (Requester::Plan | Requester::AnyRead | Requester::Sample, _) => {}
         }
         Ok(())

@@ -8,6 +8,7 @@ use super::recorder::RecordedNode;
 use super::repair::RepairProgress;
 use super::roster::cluster;
 use super::{Walk, member_id, member_name};
+use crate::judge::availability::effects::Cue;
 use crate::judge::invariants::quorum::Durable;
 use crate::judge::invariants::space::SpaceBudget;
 use crate::language::CoveragePoint;
@@ -25,9 +26,10 @@ impl Walk {
     /// Starts a member from its disk.
     pub(super) fn start(&mut self, at: usize) -> Result<(), Violation> {
         let name = member_name(at);
-        if std::mem::take(&mut self.members[at].rot_due) {
-            let member = &mut self.members[at];
-            member.rotten |= self.disks.rot(&mut member.device);
+        let member = &mut self.members[at];
+        if std::mem::take(&mut member.rot_due) && self.disks.rot(&mut member.device) {
+            member.rotten = true;
+            self.env.on_cue(Cue::FlippedBit, at);
         }
         let read = match self.disks.recover(at, &mut self.members, &mut self.env) {
             DiskContents::Whole(planner, recovered) => {
@@ -82,7 +84,8 @@ impl Walk {
             node.step(now, Input::CompactionPace { versions, pause });
         }
         let member = &mut self.members[at];
-        member.running_process = Some(Box::new(Process::new(node, *planner, space, resources)));
+        member.running_process =
+            Some(Box::new(Process::new(node, *planner, space, resources, knobs)));
         member.boot += 1;
         (member.old, member.is_monitored) = (old, is_monitored);
         member.version = version;

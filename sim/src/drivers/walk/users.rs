@@ -2,6 +2,7 @@
 
 use super::Walk;
 use super::environment::Environment;
+use crate::judge::availability::effects::{Effect, NO_LEADER};
 use crate::language::Rights;
 use crate::run::Violation;
 use keel_core::auth::{Identity, ROOT};
@@ -14,7 +15,7 @@ pub(super) const CLIENT: &str = "client";
 
 impl Walk {
     /// Sets the clients' permissions, and enables authentication.
-    pub(super) fn permit(&mut self, rights: Rights) -> Result<(), Violation> {
+    pub(super) fn permit(&mut self, rights: Rights) -> Result<Effect, Violation> {
         let perm_type = match rights {
             Rights::All => 2,
             Rights::Reading => 0,
@@ -46,10 +47,10 @@ impl Walk {
         ];
         for operation in requests {
             // The leader may fail after any of these requests.
-            let Some(at) = self.members.leader() else { return Ok(()) };
+            let Some(at) = self.members.leader() else { return Ok(Effect::Missed(NO_LEADER)) };
             self.propose_as(at, ROOT, operation)?;
         }
-        Ok(())
+        Ok(Effect::Done)
     }
 }
 

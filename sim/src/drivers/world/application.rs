@@ -47,7 +47,7 @@ impl Scenario {
     ///
     /// # Panics
     ///
-    /// If the scenario lacks `level world`, if any task panics, or if the application does not finish:
+    /// If the scenario is of another level than `world`, if any task panics, or if the application does not finish:
     /// because the cluster breaks an invariant before, or five simulated minutes after the end of the run.
     #[track_caller]
     pub fn run_application<F>(
@@ -57,7 +57,7 @@ impl Scenario {
     where
         F: Future<Output: Send> + 'static,
     {
-        assert!(self.level == Level::World, "add the line `level world` to run an application");
+        assert!(self.level == Level::World, "only the level world runs an application");
         let mut scenario = self.clone();
         scenario.knobs.watchers = 0;
         let (finish, mut output) = oneshot::channel();

@@ -1,9 +1,9 @@
 //! The commands that the autopilot asks of an operator.
 
 use super::World;
-use super::autopilot::writer::origin;
 use super::net::{PEERS, WorldNet};
-use crate::clients::grpc::Connection;
+use crate::clients::grpc::{Connection, origin};
+use crate::judge::availability::effects::Cue;
 use crate::machine::member::name;
 use keel_core::NodeId;
 use keel_runtime_tokio::net::Net;
@@ -21,6 +21,9 @@ impl World {
             let Ok(connection) = Connection::open(&net, at).await else { return };
             let result =
                 ClusterClient::with_origin(connection, origin()).member_update(request).await;
+            if result.is_ok() {
+                net.context.on_cue(Cue::Update, at);
+            }
             net.context.log_event(if result.is_ok() {
                 "the member is updated"
             } else {
@@ -35,8 +38,10 @@ impl World {
         // The operator's names are right.
         let address = net.context.addresses.borrow().of(at);
         self.scheduler.spawn_client(async move {
-            if let Ok(false) = post(&net, &format!("{address}:{PEERS}"), path, &body).await {
-                net.context.log_event(&format!("{} refuses the recovery", name(at)));
+            match post(&net, &format!("{address}:{PEERS}"), path, &body).await {
+                Ok(true) => net.context.on_cue(Cue::Recovery, at),
+                Ok(false) => net.context.log_event(&format!("{} refuses the recovery", name(at))),
+                Err(_) => {}
             }
         });
     }

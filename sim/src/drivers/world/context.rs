@@ -8,6 +8,7 @@ use super::machine::Machine;
 use super::tcp::Network;
 use crate::clients::grpc::Workload;
 use crate::judge::availability::Monitor;
+use crate::judge::availability::effects::Cue;
 use crate::judge::invariants::committed::CommittedHistory;
 use crate::judge::invariants::event_rate::Events;
 use crate::language::{CoveragePoint, Knobs, Level, Scenario};
@@ -34,6 +35,7 @@ type StartProbe = Box<dyn FnMut(&Machine, Transition) -> bool>;
 /// The data of one run, which has a single thread.
 pub(super) struct RunContext {
     pub(super) knobs: Knobs,
+    pub(super) has_self_repair: bool,
     /// The duration of a simulation step, and so the shortest delay of a message.
     pub(super) step: Duration,
     /// A deliberate source of nondeterminism in the members.
@@ -78,6 +80,7 @@ impl RunContext {
         RunContext {
             step: step(scenario),
             knobs: scenario.knobs.clone(),
+            has_self_repair: scenario.has_self_repair(),
             leak,
             now: Cell::new(Instant(0)),
             quiet: Cell::new(false),
@@ -87,7 +90,7 @@ impl RunContext {
             workload: Workload::default(),
             cluster: RefCell::default(),
             listed: RefCell::default(),
-            serving: RefCell::default(),
+            serving: RefCell::new((0..super::size(scenario.knobs.members)).collect()),
             recorded_timeline: RefCell::default(),
             captures: filmed.then(RefCell::default),
             network: RefCell::new(Network::new(Links::new(&scenario.knobs, step(scenario)))),
@@ -178,6 +181,11 @@ impl RunContext {
         self.mark(|trace| trace.text(line));
         let line = format!("{}.{:03} {line}", millis / 1000, millis % 1000);
         self.event_log.borrow_mut().push(line);
+    }
+
+    /// An event that an action may await has happened to a member.
+    pub(super) fn on_cue(&self, cue: Cue, member: usize) {
+        self.monitor.borrow_mut().on_cue(cue, member);
     }
 
     /// Records that a coverage point was reached.

@@ -3,6 +3,7 @@
 
 use super::context::RunContext;
 use super::machine::Machine;
+use crate::judge::availability::effects::Cue;
 use crate::run::Violation;
 use keel_core::Instant;
 use keel_core::disk::File;
@@ -15,17 +16,17 @@ const DETECTION_TIME: Duration = Duration::from_secs(13);
 const BYTES_PER_MILLISECOND: u64 = 64;
 
 impl Machine {
-    /// The member holds copies of what it has read, as a page cache would.
-    pub(super) fn corrupt_state_files(&self, now: Instant) {
-        let files = self.device.borrow().list();
-        for (file, _) in files.into_iter().filter(|(file, _)| matches!(file, File::State(_))) {
-            self.flip(now, file, 0);
-        }
+    /// The member holds copies of what it has read, as a page cache would. Returns whether there is a state file.
+    pub(super) fn corrupt_state_files(&self, now: Instant) -> bool {
+        let mut files = self.device.borrow().list();
+        files.retain(|(file, _)| matches!(file, File::State(_)));
+        files.iter().for_each(|(file, _)| self.flip(now, *file, 0));
+        !files.is_empty()
     }
 
     /// Changes the last byte of a chunk's oldest version. Reads are not verified, so a client that got a newer
     /// one would see the damage before the member does.
-    pub(super) fn corrupt_chunk(&self, now: Instant, file: File, chunk: &Range<u64>) {
+    pub(super) fn corrupt_chunk(&self, context: &RunContext, file: File, chunk: &Range<u64>) {
         let front = self.device.borrow().read(file, chunk.start, 20);
         let versions: u32 = front[8..16].iter().map(|bits| bits.count_ones()).sum();
         // A compaction has thinned it, so its oldest version may be a current one.
@@ -34,7 +35,12 @@ impl Machine {
         }
         self.corrupts_next_chunk.set(false);
         let first_len = u32::from_le_bytes(front[16..].try_into().expect("four bytes"));
-        self.flip(now, file, chunk.start + u64::from(16 + 4 * versions + first_len - 1));
+        context.on_cue(Cue::FlippedChunk, self.at);
+        self.flip(
+            context.now.get(),
+            file,
+            chunk.start + u64::from(16 + 4 * versions + first_len - 1),
+        );
     }
 
     fn flip(&self, now: Instant, file: File, at: u64) {

@@ -247,7 +247,7 @@ impl Disk for WorldDisk {
             && part.start > 0
             && self.machine.corrupts_next_chunk.get()
         {
-            self.machine.corrupt_chunk(self.context.now.get(), file, &part);
+            self.machine.corrupt_chunk(&self.context, file, &part);
         }
         let bytes = self.read_device(file, part).map_err(|source| DiskFailure {
             action: "read",

@@ -1,17 +1,18 @@
-//! Carries out the plan's actions.
+//! Carries out the scenario's actions.
 
 use super::World;
 use super::machine::Machine;
 use super::net::WorldNet;
-use crate::clients::grpc::{Connection, bounded, refusal, send_call};
+use crate::clients::grpc::{Connection, bounded, origin, refusal, send_call};
+use crate::judge::availability::effects::{Cue, Effect, NO_COPY, NO_DATA, NO_LEADER};
 use crate::judge::invariants::takeover;
 use crate::language::{Action, Target};
 use crate::machine::device::Device;
 use crate::machine::faults::ResolvedAction;
 use crate::machine::member::name;
-use crate::machine::membership::{MembershipChange, MembershipState};
+use crate::machine::membership::MembershipChange;
+use crate::machine::membership::Redundancy;
 use crate::run::history::Call;
-use http::Uri;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::maintenance_client::MaintenanceClient;
 use std::rc::Rc;
@@ -27,10 +28,90 @@ pub(super) enum LeaderFault {
 }
 
 impl World {
+    pub(super) fn has_consent(&mut self, action: &Action) -> bool {
+        let Some(mut consent) = self.consent.take() else { return true };
+        let named = self.resolve(action).this();
+        let answer =
+            consent(action, named.map_or_else(Redundancy::default, |it| self.redundancy(it)));
+        self.consent = Some(consent);
+        answer
+    }
+
     pub(super) fn run_action(&mut self, action: &Action) {
-        let resolved = self.record_action(action);
-        match action.clone() {
-            // These take effect through the monitor's record of faults.
+        let (resolved, recorded) = self.record_action(action);
+        let effect = self.carry_out(&resolved, recorded);
+        self.record_effect(&resolved, effect);
+    }
+
+    /// `recorded` is the effect on the monitor's record of faults, from which links and disks read most of theirs.
+    pub(super) fn carry_out(&mut self, resolved: &ResolvedAction, recorded: Effect) -> Effect {
+        if resolved.misses() {
+            return recorded;
+        }
+        let (these, this) = (&resolved.these, resolved.this().unwrap_or_default());
+        let on_processes = self.effect_on_processes(these);
+        match resolved.action {
+            Action::Kill(_) => {
+                self.each(these, on_processes, |world, it| world.end_process(it, false))
+            }
+            Action::PowerOff(_) => {
+                self.each(these, on_processes, |world, it| world.end_process(it, true))
+            }
+            Action::Stop(_) => self.each(these, on_processes, World::stop),
+            Action::Start(_) => {
+                let can_start = these.iter().any(|at| self.machines[*at].can_start());
+                self.each(these, Effect::of_change(can_start), World::start)
+            }
+            Action::Pause(_, time) => {
+                let until = self.context.now.get().after(time);
+                self.each(these, on_processes, |_, it| it.suspended_until.set(until))
+            }
+            Action::ClockSpeed(_, rate) => self.each(these, Effect::Done, |_, it| it.drift(rate)),
+            Action::SetDateBack(_, time) => self
+                .each(these, Effect::Done, |_, it| it.turn_date(|date| date.saturating_sub(time))),
+            Action::SetDateAhead(_, time) => {
+                self.each(these, Effect::Done, |_, it| it.turn_date(|date| date + time))
+            }
+            Action::KillNextLeader(soon) => {
+                self.strike = Some(soon);
+                Effect::Awaits(Cue::LeaderKilled)
+            }
+            Action::IsolateNextLeader(soon) => {
+                self.doom = Some(soon);
+                Effect::Awaits(Cue::LeaderIsolated)
+            }
+            Action::ThrottleCpu(..) | Action::UnthrottleCpu(_) => recorded,
+            Action::MoveLeader(_) => self.transfer(this),
+            Action::Compact => self.compact(),
+            Action::Defragment(_) => self.defragment(these),
+            Action::Playbook => {
+                self.run_playbook();
+                Effect::Awaits(Cue::Playbook)
+            }
+            Action::Add(_) => self.reconfigure(this, MembershipChange::Add),
+            Action::AddLearner(_) => self.reconfigure(this, MembershipChange::AddLearner),
+            Action::Promote(_) => self.reconfigure(this, MembershipChange::Promote),
+            Action::Remove(_) => self.reconfigure(this, MembershipChange::Remove),
+            _ => (self.change_links(resolved, recorded))
+                .or_else(|| self.change_disks(resolved, recorded))
+                .unwrap_or_else(|| unreachable!("the level world lacks `{resolved}`")),
+        }
+    }
+
+    /// `None` if the action is not about links.
+    fn change_links(&mut self, resolved: &ResolvedAction, recorded: Effect) -> Option<Effect> {
+        let these = resolved.these.iter().copied();
+        match resolved.action {
+            Action::Cut(..) => self.reject_sometimes(resolved),
+            Action::IsolateForever(_) => {
+                self.context.network.borrow_mut().links_mut().isolated.extend(these)
+            }
+            Action::SlowLinks(_, factor) => {
+                let factor = u32::try_from(factor).unwrap_or(u32::MAX);
+                let slowdowns = these.map(|host| (host, factor));
+                self.context.network.borrow_mut().links_mut().slowdowns.extend(slowdowns);
+                return Some(Effect::Done);
+            }
             Action::CutOneWay(..)
             | Action::Hold(..)
             | Action::Reconnect(..)
@@ -40,142 +121,113 @@ impl World {
             | Action::LosePackets(..)
             | Action::LoseLargePackets(..)
             | Action::LimitBandwidth(..)
-            | Action::Delay(..)
-            | Action::ThrottleCpu(..)
-            | Action::UnthrottleCpu(_)
-            | Action::SlowDisk(..)
+            | Action::Delay(..) => {}
+            _ => return None,
+        }
+        Some(recorded)
+    }
+
+    /// `None` if the action is not about disks.
+    fn change_disks(&mut self, resolved: &ResolvedAction, recorded: Effect) -> Option<Effect> {
+        let (these, now) = (&resolved.these, self.context.now.get());
+        let machines = these.iter().map(|at| &self.machines[*at]);
+        Some(match resolved.action {
+            Action::SlowDisk(..)
             | Action::HangDisk(_)
             | Action::FixDisk(_)
             | Action::LimitDisk(..)
             | Action::FillDisk(_)
-            | Action::FreeDisk(_) => {}
-            Action::Cut(..) => self.reject_sometimes(&resolved),
-            Action::IsolateForever(_) if self.lacks_a_log() => {}
-            Action::IsolateForever(_) => {
-                self.context.network.borrow_mut().links_mut().isolated.extend(resolved.these)
+            | Action::FreeDisk(_) => recorded,
+            Action::FailDisk(_) => {
+                let effect = self.effect_on_processes(these);
+                self.each(these, effect, |_, it| it.device.borrow_mut().broken = true)
             }
-            Action::SlowLinks(_, factor) => {
-                let factor = u32::try_from(factor).unwrap_or(u32::MAX);
-                let slowdowns = resolved.these.into_iter().map(|host| (host, factor));
-                self.context.network.borrow_mut().links_mut().slowdowns.extend(slowdowns);
-            }
-            Action::Kill(these) => {
-                self.each(these, |world, machine| world.end_process(machine, false))
-            }
-            Action::PowerOff(these) => {
-                self.each(these, |world, machine| world.end_process(machine, true))
-            }
-            Action::Stop(these) => self.each(these, World::stop),
-            Action::WipeDisk(these) => self.each(these, World::forget),
-            Action::Start(these) => self.each(these, World::start),
-            Action::FailDisk(these) => {
-                self.each(these, |_, machine| machine.device.borrow_mut().broken = true)
-            }
-            Action::IgnoreSyncs(these) => {
-                self.each(these, |_, machine| machine.device.borrow_mut().ignores_syncs = true)
-            }
-            Action::PowerOffAt(these, nth) => self.each(these, |_, machine| {
-                machine.power_loss_in.set(Some(nth));
-                machine.device.borrow().etcds.lose_power_in(nth);
+            Action::TearWrite(_) => self.each(these, Effect::Done, |_, it| {
+                it.device.borrow_mut().truncates_next_write = true
             }),
-            Action::Corrupt(these) => self.each(these, World::rot),
-            Action::CopyDisk(these) => self.each(these, |_, machine| {
-                let copy = machine.device.borrow().clone();
-                machine.saved_device.replace(Some(copy));
-            }),
-            Action::RevertDisk(these) => self.each(these, |world, machine| {
-                world.end_process(machine, false);
-                let copy = machine.saved_device.borrow().clone().unwrap_or_default();
-                machine.device.replace(copy);
-            }),
-            Action::MoveLeader(this) => self.transfer(this),
-            Action::Compact => self.compact(),
-            Action::Playbook => self.run_playbook(),
-            Action::Defragment(these) => self.defragment(these),
-            Action::Pause(these, long) => {
-                let until = self.context.now.get().after(long);
-                self.each(these, |_, machine| machine.suspended_until.set(until));
+            Action::IgnoreSyncs(_) => {
+                self.each(these, Effect::Done, |_, it| it.device.borrow_mut().ignores_syncs = true)
             }
-            Action::IsolateNextLeader(soon) => self.doom = Some(soon),
-            Action::KillNextLeader(soon) => self.strike = Some(soon),
-            Action::Set(..) | Action::Permit(_) => {
-                unreachable!("the world has neither this weather nor users")
+            Action::PowerOffAt(_, nth) => {
+                self.each(these, Effect::Awaits(Cue::PowerLoss), |_, it| {
+                    it.power_loss_in.set(Some(nth));
+                    it.device.borrow().etcds.lose_power_in(nth);
+                })
             }
-            Action::Resize(_)
-            | Action::Recover
-            | Action::ChangeAddress(_)
-            | Action::BreakDns(_)
-            | Action::RevertDiskAtRest(_)
-            | Action::RollBack
-            | Action::SaveSnapshot
-            | Action::RestoreSnapshot
-            | Action::StartNeighbour
-            | Action::StartRestoredCopy
-            | Action::StartClone(_)
-            | Action::StartStaleClone(_)
-            | Action::StartTwin(_)
-            | Action::CloneDisk(..)
-            | Action::NameHost(..)
-            | Action::SwapAddresses(..)
-            | Action::Firewall(..)
-            | Action::SetPeers(..)
-            | Action::MakeNeighbour(_)
-            | Action::MakeUnnamedNeighbour(_)
-            | Action::FollowAdvice
-            | Action::StartWebServer
-            | Action::StartNewHost
-            | Action::StartSecondCluster
-            | Action::MoveToNeighbour
-            | Action::RevertMove
-            | Action::Rename(_)
-            | Action::UpdateMember(_)
-            | Action::ToggleAutopilot(_)
-            | Action::ReuseAddress(_)
-            | Action::RedirectDns(..) => unreachable!("only the level autopilot has this"),
-            Action::FreezeDisk(_) => unreachable!("only real processes have this"),
-            Action::CorruptNow(these) => self.each(these, |_, machine| {
-                machine.is_corrupted_by_force.set(true);
-                machine.with_random(|random| machine.device.borrow_mut().rot_somewhere(random));
-            }),
-            Action::CorruptStateFiles(these) => self
-                .each(these, |world, machine| machine.corrupt_state_files(world.context.now.get())),
-            Action::CorruptChunk(these) => {
-                self.each(these, |_, machine| machine.corrupts_next_chunk.set(true))
+            Action::Corrupt(_) => {
+                self.each(these, Effect::Awaits(Cue::FlippedBit), |_, it| it.rot_due.set(true))
             }
-            Action::ClockSpeed(these, rate) => self.each(these, |_, machine| machine.drift(rate)),
-            Action::SetDateBack(these, long) => {
-                self.each(these, |_, machine| machine.turn_date(|date| date.saturating_sub(long)));
-            }
-            Action::SetDateAhead(these, long) => {
-                self.each(these, |_, machine| machine.turn_date(|date| date + long));
-            }
-            Action::TearWrite(these) => {
-                self.each(these, |_, machine| {
-                    machine.device.borrow_mut().truncates_next_write = true
+            Action::CorruptNow(_) => {
+                let flipped = machines.filter(|it| {
+                    it.is_corrupted_by_force.set(true);
+                    it.with_random(|random| it.device.borrow_mut().rot_somewhere(random))
                 });
+                Effect::done_or(flipped.count() > 0, NO_DATA)
             }
-            Action::Add(this) => self.reconfigure(this, MembershipChange::Add),
-            Action::AddLearner(this) => self.reconfigure(this, MembershipChange::AddLearner),
-            Action::Promote(this) => self.reconfigure(this, MembershipChange::Promote),
-            Action::Remove(this) => self.reconfigure(this, MembershipChange::Remove),
-        }
+            Action::CorruptStateFiles(_) => Effect::done_or(
+                machines.filter(|it| it.corrupt_state_files(now)).count() > 0,
+                NO_DATA,
+            ),
+            Action::CorruptChunk(_) => {
+                self.each(these, Effect::Awaits(Cue::FlippedChunk), |_, it| {
+                    it.corrupts_next_chunk.set(true)
+                })
+            }
+            Action::WipeDisk(_) => self.each(these, Effect::Done, |world, it| {
+                world.end_process(it, false);
+                it.device.replace(Device::default());
+                it.lost.set(true);
+            }),
+            Action::CopyDisk(_) => self.each(these, Effect::Done, |_, it| {
+                it.saved_device.replace(Some(it.device.borrow().clone()));
+            }),
+            Action::RevertDisk(_) => {
+                let copied = self.with_saved_disk(these);
+                self.each(&copied, Effect::done_or(!copied.is_empty(), NO_COPY), |world, it| {
+                    world.end_process(it, false);
+                    it.device.replace(it.saved_device.borrow().clone().expect("it has a copy"));
+                })
+            }
+            _ => return None,
+        })
     }
 
-    /// Adds an action to the log of events and to the record of faults.
-    pub(super) fn record_action(&self, action: &Action) -> ResolvedAction {
-        let resolved = self.record_fault(action);
+    /// That of an action which concerns only the processes that run.
+    pub(super) fn effect_on_processes(&self, these: &[usize]) -> Effect {
+        Effect::of_change(these.iter().any(|at| self.machines[*at].should_run.get()))
+    }
+
+    pub(super) fn with_saved_disk(&self, these: &[usize]) -> Vec<usize> {
+        these
+            .iter()
+            .copied()
+            .filter(|at| self.machines[*at].saved_device.borrow().is_some())
+            .collect()
+    }
+
+    pub(super) fn resolve(&self, action: &Action) -> ResolvedAction {
+        ResolvedAction::new(action, |target| self.resolve_target(target))
+    }
+
+    /// Adds an action to the log of events and to the record of faults. Returns its effect on that record, too.
+    pub(super) fn record_action(&self, action: &Action) -> (ResolvedAction, Effect) {
+        let (resolved, recorded) = self.record_fault(action);
         self.context.log_event(&format!("-- {resolved}"));
         let executed = (self.context.now.get(), resolved.clone());
         self.context.recorded_timeline.borrow_mut().actions.push(executed);
-        resolved
+        (resolved, recorded)
     }
 
-    /// Adds an action to the record of faults.
-    pub(super) fn record_fault(&self, action: &Action) -> ResolvedAction {
-        let resolved = ResolvedAction::new(action, |target| self.resolve_target(target));
-        self.context.monitor.borrow_mut().on_action(self.context.now.get(), &resolved);
+    pub(super) fn record_effect(&self, action: &ResolvedAction, effect: Effect) {
+        self.context.monitor.borrow_mut().on_effect(self.context.now.get(), action, effect);
+    }
+
+    fn record_fault(&self, action: &Action) -> (ResolvedAction, Effect) {
+        let resolved = self.resolve(action);
+        let recorded =
+            self.context.monitor.borrow_mut().on_action(self.context.now.get(), &resolved);
         self.apply_faults();
-        resolved
+        (resolved, recorded)
     }
 
     /// Passes the record of faults on to the links and the disks.
@@ -193,7 +245,7 @@ impl World {
     }
 
     /// The members that a target currently means.
-    pub(super) fn resolve_target(&self, target: Target) -> Vec<usize> {
+    fn resolve_target(&self, target: Target) -> Vec<usize> {
         target.resolve(self.machines.len(), self.leader(), |at| {
             self.machines[at].handle.borrow().is_some()
         })
@@ -208,11 +260,18 @@ impl World {
         self.machines.iter().filter_map(term).max().map(|(_, at)| at)
     }
 
-    fn each(&mut self, target: Target, act: impl Fn(&mut World, &Machine)) {
-        for at in self.resolve_target(target) {
-            let machine = Rc::clone(&self.machines[at]);
+    /// Acts on some machines, with this effect.
+    fn each(
+        &mut self,
+        these: &[usize],
+        effect: Effect,
+        act: impl Fn(&mut World, &Machine),
+    ) -> Effect {
+        for at in these {
+            let machine = Rc::clone(&self.machines[*at]);
             act(self, &machine);
         }
+        effect
     }
 
     /// Some cuts refuse new connections and reset the open ones, as a firewall may: then each side takes
@@ -247,9 +306,11 @@ impl World {
                 LeaderFault::Silence => {
                     self.context.log_event(&format!("{} is not heard any more", name(at)));
                     self.record_fault(&Action::CutOneWay(Target::Member(at + 1), Target::All));
+                    self.context.on_cue(Cue::LeaderIsolated, at);
                 }
                 LeaderFault::Death => {
                     self.context.log_event(&format!("{} is struck", name(at)));
+                    self.context.on_cue(Cue::LeaderKilled, at);
                     let machine = Rc::clone(&self.machines[at]);
                     self.end_process(&machine, false);
                 }
@@ -296,17 +357,16 @@ impl World {
     /// Starts a process, if it does not run. A broken disk was replaced by one with the same
     /// content; a full one stays full.
     pub(super) fn start(&mut self, machine: &Machine) {
-        if machine.is_stopping.get() {
-            self.end_process(machine, false);
-        }
-        if machine.should_run.get() || machine.membership.get() != MembershipState::In {
+        if !machine.can_start() {
             return;
         }
+        self.end_process(machine, false);
         machine.device.borrow_mut().broken = false;
-        if machine.rot_due.take() {
-            let rotten =
-                machine.with_random(|random| machine.device.borrow_mut().rot_somewhere(random));
-            machine.rotten.set(machine.rotten.get() || rotten);
+        if machine.rot_due.take()
+            && machine.with_random(|random| machine.device.borrow_mut().rot_somewhere(random))
+        {
+            machine.rotten.set(true);
+            self.context.on_cue(Cue::FlippedBit, machine.at);
         }
         self.let_etcd_take_over(machine);
         self.context.listed.replace(self.member_list(machine));
@@ -328,39 +388,6 @@ impl World {
         }
     }
 
-    /// Whether the other members can restore a member's state. That needs all of them, so no
-    /// cluster survives two lost disks at once.
-    fn can_be_restored(&self, machine: &Machine) -> bool {
-        let well = |other: &Rc<Machine>| {
-            let reached = self.context.network.borrow().links().can_reach(machine.at, other.at);
-            // A member that knows fewer than three voters cannot commit without this one.
-            let knows = other.handle.borrow().is_some() && other.known_voters.get() > 2;
-            reached && !other.rot_due.get() && knows
-        };
-        let mut others =
-            self.machines.iter().filter(|other| other.at != machine.at && self.belongs(other));
-        others.all(well) && self.left_without(machine) >= 2
-    }
-
-    /// Flips a bit on a disk. The member finds it at its next start.
-    fn rot(&mut self, machine: &Machine) {
-        machine.rot_due.set(self.can_be_restored(machine));
-    }
-
-    /// Empties a disk, if it is the only one that is lost. The members may start in any order after
-    /// that. One that knows fewer than three voters could not commit without this one.
-    fn forget(&mut self, machine: &Machine) {
-        let mut members = self.machines.iter().filter(|other| self.belongs(other));
-        let is_spare = members.all(|member| member.known_voters.get() > 2)
-            && self.belongs(machine)
-            && self.left_without(machine) >= 2;
-        if is_spare && !self.is_damaged() {
-            self.end_process(machine, false);
-            machine.device.replace(Device::default());
-            machine.lost.set(true);
-        }
-    }
-
     /// Sends an operator's request to one member.
     pub(super) fn send_operator_request<F: Future<Output = ()> + 'static>(
         &mut self,
@@ -377,39 +404,44 @@ impl World {
         });
     }
 
-    fn transfer(&mut self, to: Target) {
-        let Some(to) = self.resolve_target(to).first().map(|at| self.machines[*at].id.get()) else {
-            return;
-        };
-        let Some(from) = self.leader() else { return };
+    fn transfer(&mut self, to: usize) -> Effect {
+        let Some(from) = self.leader() else { return Effect::Missed(NO_LEADER) };
+        let request = pb::MoveLeaderRequest { target_id: self.machines[to].id.get().0 };
         self.send_operator_request(from, move |line, timeout| async move {
-            let mut client = MaintenanceClient::with_origin(line, Uri::from_static("http://keel"));
-            let request = pb::MoveLeaderRequest { target_id: to.0 };
-            // It may fail: then nothing changes.
-            let _ = client.move_leader(bounded(request, timeout)).await;
+            // Only the election tells whether it has worked.
+            let _ = MaintenanceClient::with_origin(line, origin())
+                .move_leader(bounded(request, timeout))
+                .await;
         });
+        if from == to { Effect::UNCHANGED } else { Effect::Awaits(Cue::Election) }
     }
 
-    fn defragment(&mut self, these: Target) {
-        for at in self.resolve_target(these) {
-            self.send_operator_request(at, |line, timeout| async move {
-                let origin = Uri::from_static("http://keel");
-                let mut client = MaintenanceClient::with_origin(line, origin);
-                // It may fail: then the space is freed later.
-                let _ = client.defragment(bounded(pb::DefragmentRequest {}, timeout)).await;
+    fn defragment(&mut self, these: &[usize]) -> Effect {
+        for &at in these {
+            let context = Rc::clone(&self.context);
+            self.send_operator_request(at, move |line, timeout| async move {
+                let mut client = MaintenanceClient::with_origin(line, origin());
+                if client.defragment(bounded(pb::DefragmentRequest {}, timeout)).await.is_ok() {
+                    context.on_cue(Cue::Defragmentation, at);
+                }
             });
         }
+        Effect::Awaits(Cue::Defragmentation)
     }
 
-    fn compact(&mut self) {
-        let Some(leader) = self.leader() else { return };
+    fn compact(&mut self) -> Effect {
+        let Some(leader) = self.leader() else { return Effect::Missed(NO_LEADER) };
         let context = Rc::clone(&self.context);
         let revision = context.committed_history.borrow().last_revision();
         self.send_operator_request(leader, move |line, timeout| async move {
-            // `usize::MAX` stands for the plan itself, which is not a client.
+            // `usize::MAX` stands for the scenario itself, which is not a client.
             let operation = context.begin(usize::MAX, Call::Compact { revision });
             let response = send_call(line, &Call::Compact { revision }, timeout).await;
+            if response.is_ok() {
+                context.on_cue(Cue::Compaction, leader);
+            }
             context.end(operation, response.unwrap_or_else(|status| refusal(&status)));
         });
+        Effect::Awaits(Cue::Compaction)
     }
 }

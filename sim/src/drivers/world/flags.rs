@@ -9,7 +9,7 @@ use keel_core::members::{Cluster, Member};
 use keel_core::planner::FileOptions;
 use keel_server::Config;
 use keel_server::config::{
-    CorruptionChecks, InitialMembership, Listen, NO_REDIRECTS, RollbackSetting,
+    CorruptionChecks, DRAIN, InitialMembership, Listen, NO_REDIRECTS, RollbackSetting,
 };
 use keel_server::identity::Authentication;
 use keel_server::identity::passwords::{COSTS, Passwords};
@@ -68,22 +68,25 @@ impl Machine {
             listen_client: vec![listen(at, 2379)],
             listen_peer: vec![listen(at, 2380)],
             initial: if first { InitialMembership::New } else { InitialMembership::Existing },
-            self_repair: true,
+            self_repair: context.has_self_repair,
             compaction_pace: member::compaction_pace(knobs),
             advertise_peer_urls: vec![context.addresses.borrow().peer_url(at)],
-            files: FileOptions {
-                segment_bytes: knobs.segment,
-                segments_kept: 2,
-                // The same at each start: the simulated device does not let the manifest grow.
-                checkpoints_kept: if at % 2 == 0 { 1 } else { 5 },
-                state_bytes: 64 << 10,
-                piece_bytes: 16 << 10,
-                ..FileOptions::default()
-            },
+            files: self.file_options(knobs),
             shards: shards(knobs.shards),
             limits: member::limits_of_start(at, self.boots.get(), knobs),
-            drain: Duration::from_secs(1),
+            drain: if knobs.is_miniature() { Duration::from_secs(1) } else { DRAIN },
             ..Config::new(PathBuf::from(name(at)), node, cluster, authentication)
+        }
+    }
+
+    fn file_options(&self, knobs: &Knobs) -> FileOptions {
+        let usual = member::file_options(knobs);
+        // The same at each start: the simulated device does not let the manifest grow.
+        let keeps_more = self.at % 2 == 1;
+        if keeps_more {
+            FileOptions { checkpoints_kept: member::CHECKPOINTS_KEPT, ..usual }
+        } else {
+            usual
         }
     }
 

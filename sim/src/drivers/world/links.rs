@@ -92,14 +92,6 @@ impl Links {
         }
     }
 
-    /// Whether two members could exchange packets, if both had power.
-    pub(super) fn can_reach(&self, one: usize, other: usize) -> bool {
-        [(one, other), (other, one)].into_iter().all(|hosts| {
-            let faults = self.faults(hosts);
-            !(faults.is_cut || faults.is_held || self.isolated.contains(&hosts.0))
-        })
-    }
-
     /// Sends bytes of a connection. Returns when they have left and when they arrive, unless they are lost.
     pub(super) fn transmit(
         &mut self,

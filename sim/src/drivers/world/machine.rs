@@ -207,6 +207,12 @@ impl Machine {
         context.faults_of(self.at).throttle.map_or(resumed, |throttle| throttle.runs_at(resumed))
     }
 
+    /// Whether it is a member whose process does not run, or is stopping.
+    pub(super) fn can_start(&self) -> bool {
+        self.membership.get() == MembershipState::In
+            && (!self.should_run.get() || self.is_stopping.get())
+    }
+
     /// Whether the process is suspended.
     pub(super) fn is_suspended(&self, now: Instant) -> bool {
         self.suspended_until.get() > now

@@ -46,7 +46,7 @@ use crate::clients::watch_model::WatchModel;
 use crate::judge::invariants::durability::Leaders;
 use crate::judge::invariants::{equal, lease, linear, search, versions, watch};
 use crate::language::{Level, Scenario};
-use crate::machine::membership::MembershipState;
+use crate::machine::membership::{Consent, MembershipState};
 use crate::machine::random::Random;
 use crate::machine::time_limit::TimeLimit;
 use crate::run::{Report, Timeline, Violation, panic_message};
@@ -95,17 +95,12 @@ fn run_filmed_if(scenario: &Scenario, filmed: bool) -> (Report, Timeline) {
 /// Runs a scenario twice, and checks that both runs are equal, down to the transferred bytes.
 pub(crate) fn run_twice(scenario: &Scenario, leak: Option<Leak>) -> Report {
     let run = || on_a_thread(scenario, leak, false, |_| {}).0;
-    let (mut one, other) = (run(), run());
-    if (one.trace, one.events) != (other.trace, other.events) {
-        let mut lines = one.event_log.iter().zip(&other.event_log);
-        let line = lines.find(|(one, other)| one != other);
-        let what = match line {
-            Some((one, other)) => format!("first {one:?}, then {other:?}"),
-            None => String::from("the events are equal, but the transferred bytes differ"),
-        };
-        one.violation = Some(Violation::new("determinism", what));
-    }
-    one
+    run().compared_with(&run())
+}
+
+/// Runs a scenario with only those actions that get consent.
+pub(crate) fn run_with_consent(scenario: &Scenario, consent: Consent) -> Report {
+    on_a_thread(scenario, None, false, |world| world.consent = Some(consent)).0
 }
 
 fn on_a_thread(
@@ -177,6 +172,7 @@ struct World {
     /// The revisions that any member has compacted to.
     compactions: BTreeSet<i64>,
     patience: TimeLimit,
+    consent: Option<Consent>,
 }
 
 impl World {
@@ -211,6 +207,7 @@ impl World {
             leaders: Leaders::default(),
             compactions: BTreeSet::new(),
             patience: TimeLimit::new(),
+            consent: None,
         };
         for machine in world.machines.iter().filter(|machine| machine.should_run.get()) {
             world.boot(machine.at);
@@ -263,9 +260,14 @@ impl World {
         self.start_clients();
         for (at, action) in self.scenario.actions.clone() {
             self.run_until(Instant(0).after(at.min(self.scenario.knobs.run)))?;
-            self.run_action(&action);
+            if self.has_consent(&action) {
+                self.run_action(&action);
+            }
         }
         self.run_until(Instant(0).after(self.scenario.knobs.run))?;
+        while self.context.monitor.borrow().has_open_calls() {
+            self.step(Instant(u64::MAX))?;
+        }
         self.run_quiescent_phase()?;
         if self.application.is_none() {
             self.check_history()?;
@@ -284,7 +286,11 @@ impl World {
     }
 
     fn step(&mut self, limit: Instant) -> Result<(), Violation> {
-        self.run_hosts(self.ends.iter().map(|(at, ..)| *at).fold(limit, Instant::min))?;
+        // With a step for all that is due, an idle one changes nothing, and neither does an action without consent.
+        let restarts = self.machines.iter().filter_map(|machine| machine.restart_at.get());
+        let errands = self.errands.iter().map(|errand| errand.due);
+        let due = self.ends.iter().map(|(at, ..)| *at).chain(restarts).chain(errands);
+        self.run_hosts(due.fold(limit, Instant::min))?;
         self.check_machines()?;
         self.run_leader_faults();
         self.run_membership_tasks();

@@ -3,6 +3,7 @@
 
 use super::World;
 use super::machine::Machine;
+use crate::judge::availability::effects::Cue;
 use crate::language::CoveragePoint;
 use crate::machine::member::id;
 use crate::run::history::Call;
@@ -54,6 +55,7 @@ impl World {
     pub(super) fn check_power(&mut self, machine: &Machine) {
         if machine.tripped.get() || machine.device.borrow().etcds.has_lost_power() {
             self.context.count_reached(CoveragePoint::PowerLostAtWork);
+            self.context.on_cue(Cue::PowerLoss, machine.at);
             self.context.log_event(&format!("{} loses its power", machine.name()));
             self.end_process(machine, true);
             if self.context.start_probe.borrow().is_some() {

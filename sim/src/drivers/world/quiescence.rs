@@ -2,7 +2,7 @@
 
 use super::World;
 use super::machine::Machine;
-use crate::clients::grpc::QUIET_SUCCESSES;
+use crate::clients::client_model::QUIET_SUCCESSES;
 use crate::language::CoveragePoint;
 use crate::run::Violation;
 use keel_core::mvcc::KvView;

@@ -4,9 +4,10 @@
 use super::World;
 use super::machine::Machine;
 use crate::clients::grpc::{Connection, bounded};
-use crate::language::{CoveragePoint, Target};
+use crate::judge::availability::effects::{Cue, Effect};
+use crate::language::CoveragePoint;
 use crate::machine::member::url;
-use crate::machine::membership::{MembershipChange, MembershipState};
+use crate::machine::membership::{MembershipChange, MembershipState, Redundancy};
 use crate::run::Violation;
 use http::Uri;
 use keel_core::members::Cluster;
@@ -27,31 +28,36 @@ pub(super) struct MembershipTask {
     at: usize,
     wish: MembershipChange,
     /// When the next attempt is due.
-    due: Instant,
+    pub(super) due: Instant,
     /// A running attempt holds a clone of this.
     asking: Rc<()>,
 }
 
 impl World {
     /// Schedules a membership change.
-    pub(super) fn reconfigure(&mut self, whom: Target, wish: MembershipChange) {
-        let Some(at) = self.resolve_target(whom).first().copied() else { return };
-        self.errands.push(MembershipTask {
-            at,
-            wish,
-            due: self.context.now.get(),
-            asking: Rc::default(),
-        });
+    pub(super) fn reconfigure(&mut self, at: usize, wish: MembershipChange) -> Effect {
+        let errand =
+            MembershipTask { at, wish, due: self.context.now.get(), asking: Rc::default() };
+        if self.is_done(&errand) {
+            return Effect::UNCHANGED;
+        }
+        self.errands.push(errand);
+        Effect::Awaits(Cue::Change(wish))
     }
 
     /// Sends a request for every change that is due, until it is made or the quiescent phase
     /// begins.
     pub(super) fn run_membership_tasks(&mut self) {
         let mut errands = std::mem::take(&mut self.errands);
-        errands.retain(|errand| !self.is_done(errand));
+        for done in errands.extract_if(.., |errand| self.is_done(errand)) {
+            self.context.on_cue(Cue::Change(done.wish), done.at);
+        }
         let now = self.context.now.get();
         for errand in errands.iter_mut().filter(|errand| errand.due <= now) {
-            if Rc::strong_count(&errand.asking) == 1 && self.is_allowed(errand) {
+            // A member that is still to be added has no id that could be promoted.
+            let has_id =
+                errand.wish != MembershipChange::Promote || self.belongs(&self.machines[errand.at]);
+            if Rc::strong_count(&errand.asking) == 1 && has_id {
                 self.request_change(errand);
             }
             errand.due = now.after(AGAIN);
@@ -74,27 +80,25 @@ impl World {
         }
     }
 
-    /// Whether the cluster can survive the change now. With two voters, the remaining one may need
-    /// the vote of the removed one: if either is gone, the cluster may be stuck, as with etcd. And
-    /// no member may be removed while another one needs a majority to repair its disk.
-    fn is_allowed(&self, errand: &MembershipTask) -> bool {
-        match errand.wish {
-            MembershipChange::Add | MembershipChange::AddLearner => true,
-            MembershipChange::Promote => self.belongs(&self.machines[errand.at]),
-            MembershipChange::Remove => {
-                self.left_without(&self.machines[errand.at]) >= 2 && !self.is_damaged()
-            }
-        }
-    }
-
-    /// The number of voters that remain without this one, considering pending removals.
-    pub(super) fn left_without(&self, machine: &Machine) -> usize {
+    /// What the cluster would have left without a member.
+    pub(super) fn redundancy(&self, at: usize) -> Redundancy {
         let cluster = self.context.cluster();
         let votes = |id| cluster.members.get(&id).is_some_and(|member| !member.learner);
+        let listed = || self.machines.iter().filter(|machine| self.belongs(machine));
         let stays = |other: &&Rc<Machine>| {
-            other.at != machine.at && !other.removal_requested.get() && votes(other.id.get())
+            other.at != at && !other.removal_requested.get() && votes(other.id.get())
         };
-        self.machines.iter().filter(stays).count()
+        let known = listed().map(|machine| machine.known_voters.get().saturating_sub(1));
+        let others = known.fold(listed().filter(stays).count(), usize::min);
+        let lacks_a_log = listed().any(|machine| machine.lost.get() || !machine.has_log());
+        let rots =
+            self.machines.iter().any(|machine| machine.rot_due.get() || machine.rotten.get());
+        let removes = self.errands.iter().any(|errand| errand.wish == MembershipChange::Remove);
+        Redundancy {
+            other_voters: if self.belongs(&self.machines[at]) { others } else { 0 },
+            is_unsettled: lacks_a_log || rots || removes,
+            lacks_a_log,
+        }
     }
 
     /// Sends the request to the leader, if there is one.
@@ -110,9 +114,6 @@ impl World {
             let _asking = asking;
             let mut client = ClusterClient::with_origin(line, Uri::from_static("http://keel"));
             let result = ask(&mut client, wish, at, who, timeout).await;
-            if result.is_ok() {
-                context.monitor.borrow_mut().on_membership_change();
-            }
             match (result, wish) {
                 (Ok(()), MembershipChange::Add | MembershipChange::AddLearner) => {
                     context.count_reached(CoveragePoint::Joined)
@@ -157,8 +158,11 @@ impl World {
             true => self.belongs(machine) && !self.is_isolated(machine.at),
             false => machine.membership.get() == MembershipState::In,
         };
-        let serving = self.machines.iter().filter(serves).map(|machine| machine.at);
-        self.context.serving.replace(serving.collect());
+        let serving = Vec::from_iter(self.machines.iter().filter(serves).map(|machine| machine.at));
+        // If no member is left, clients keep trying the last ones.
+        if !serving.is_empty() {
+            self.context.serving.replace(serving);
+        }
     }
 
     /// The member list that a joining member must be given, according to the running members. A
@@ -174,18 +178,6 @@ impl World {
     /// Whether a member belongs to the cluster.
     pub(super) fn belongs(&self, machine: &Machine) -> bool {
         self.context.cluster().members.contains_key(&machine.id.get()) || machine.is_rejoining()
-    }
-
-    /// Whether any member has a damaged disk or no log, or may find that it has.
-    pub(super) fn is_damaged(&self) -> bool {
-        let rots = |machine: &Rc<Machine>| machine.rot_due.get() || machine.rotten.get();
-        self.machines.iter().any(rots) || self.lacks_a_log()
-    }
-
-    /// Whether a member has no log yet. It may need every other member to get one.
-    pub(super) fn lacks_a_log(&self) -> bool {
-        let lacks = |machine: &&Rc<Machine>| machine.lost.get() || !machine.has_log();
-        self.machines.iter().filter(lacks).any(|machine| self.belongs(machine))
     }
 
     /// A process has ended by itself. A removed member never starts again. One that could not join

@@ -10,12 +10,9 @@ use keel_core::Instant;
 use keel_runtime_tokio::net::Net;
 use std::cell::RefCell;
 use std::io;
-use std::time::Duration;
 
 impl Testbed for WorldNet {
     type Stream = Wire;
-
-    const KEEPALIVE: Option<Duration> = Some(Duration::from_millis(500));
 
     async fn dial(&self, member: usize) -> io::Result<Wire> {
         if member == self.context.neighbour_host() {

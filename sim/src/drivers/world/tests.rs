@@ -13,11 +13,11 @@ type Edge = (Option<Transition>, Transition);
 /// Does to a directory, before a transition, what no action of a scenario can.
 type Meddle = fn(&Machine, Transition);
 
-const WORLD: &str = "level world\nclients 1\nwatchers 0";
-const AUTOPILOT: &str = "level autopilot";
+const WORLD: &str = "miniature 1\nclients 1\nwatchers 0";
+const AUTOPILOT: &str = "level autopilot\nminiature 1";
 
 /// The level, the seconds of the run, and its other lines. All members are started again at its end.
-const STORIES: [(&str, u64, &str, Meddle); 8] = [
+const STORIES: [(&str, u64, &str, Meddle); 9] = [
     (WORLD, 6, "at 3s wipe-disk n2\nat 3s kill n3\nat 3s start n2", |_, _| {}),
     (WORLD, 4, "members 1\nrollback 1000\nat 2s kill n1", let_etcd_run),
     (AUTOPILOT, 8, "at 7s wipe-disk n2", |_, _| {}),
@@ -32,6 +32,13 @@ const STORIES: [(&str, u64, &str, Meddle); 8] = [
     (AUTOPILOT, 7, "archive 1s\nat 6s wipe-disk all", |_, _| {}),
     (AUTOPILOT, 6, "members 2\nat 5s wipe-disk n2", |_, _| {}),
     (AUTOPILOT, 22, "at 5s kill n2\nat 5s kill n3\nat 9s recover\nat 17s start n2", |_, _| {}),
+    // A replaced member returns to a single voter, and records its fence.
+    (
+        AUTOPILOT,
+        18,
+        "at 5s copy-disk n3\nat 6s wipe-disk n3\nat 6s start n3\nat 13s kill n1\nat 13s revert-disk n3\nat 13s start n3",
+        |_, _| {},
+    ),
 ];
 
 fn let_etcd_run(machine: &Machine, transition: Transition) {

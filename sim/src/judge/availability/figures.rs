@@ -14,6 +14,7 @@ impl Monitor {
         let from = first_write.into_iter().chain(first_fault).min().unwrap_or_default();
         let from = from.max(Instant(0).after(self.knobs.measure_from));
         let calls = || self.calls.iter().filter(|call| call.begun >= from);
+        let missed_action_lines: Vec<String> = self.effects.lines().collect();
         Availability {
             calls: calls().count() as u64,
             served: calls().filter(|call| call.is_served()).count() as u64,
@@ -22,7 +23,8 @@ impl Monitor {
             sessions: self.knobs.sessions,
             leases_lost: self.lost_leases.len() as u64,
             silent_watches: self.silent_watches.len() as u64,
-            missed_actions: self.missed.len() as u64,
+            missed_actions: missed_action_lines.len() as u64,
+            missed_action_lines,
         }
     }
 
@@ -35,9 +37,10 @@ impl Monitor {
         let mut writes: Vec<&CallRecord> = self.writes().filter(|it| it.ended > from).collect();
         writes.sort_by_key(|write| write.ended);
         let (mut longest, mut acknowledged) = (Duration::ZERO, from);
-        for stretch in writes.split_inclusive(|write| write.is_served()) {
+        let is_acknowledged = |write: &&CallRecord| write.code == Code::Ok;
+        for stretch in writes.split_inclusive(is_acknowledged) {
             let tried = stretch.iter().map(|write| write.begun).min().unwrap_or(from);
-            let served = stretch.last().filter(|write| write.is_served());
+            let served = stretch.last().copied().filter(is_acknowledged);
             let until = served.map_or(self.end(), |write| write.ended.min(self.end()));
             longest = longest.max(until.since(tried.max(acknowledged)));
             acknowledged = until;

@@ -98,8 +98,10 @@ impl HealthLimits<'_> {
 
     /// The memory budget holds the writes that wait for a sync or a checkpoint.
     fn has_memory_for_slow_disks(&self) -> bool {
-        let Knobs { memory, clients, value_size, .. } = *self.knobs;
-        memory == 0 || memory >= 16 * clients * (value_size + 256)
+        let Knobs { memory, clients, value_size, think, timeout, .. } = *self.knobs;
+        let open_calls =
+            u128::from(clients) * timeout.as_micros().div_ceil(think.as_micros().max(1));
+        memory == 0 || u128::from(memory) >= 16 * open_calls * u128::from(value_size + 256)
     }
 
     /// A heartbeat interval, unless clients have too little time for that.

@@ -9,15 +9,17 @@
 //! It sees only actions and the results of calls, so it judges simulated members, real ones and
 //! etcd alike.
 
+pub(crate) mod effects;
 mod figures;
 mod limits;
 mod outage;
 mod sick_member;
 
-use crate::language::{Action, Knobs, Level, Objective, Scenario};
+use crate::language::{Knobs, Level, Objective, Scenario};
 use crate::machine::faults::{Faults, ResolvedAction};
 use crate::run::Violation;
 use crate::run::history::Call;
+use effects::{Cue, Effect, Effects};
 use keel_core::Instant;
 use std::collections::BTreeSet;
 use tonic::Code;
@@ -25,8 +27,10 @@ use tonic::Code;
 /// What a call needs from the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallKind {
-    /// A commit.
+    /// A commit, and room in the store.
     Write,
+    /// A commit, which even a full store makes.
+    Deletion,
     /// A quorum's confirmation of its leader.
     Read,
     /// Less than a quorum.
@@ -38,22 +42,30 @@ impl CallKind {
         match call {
             Call::Get { .. } => CallKind::Read,
             Call::SerializableGet { .. } | Call::Renew { .. } => CallKind::Other,
-            _ => CallKind::Write,
+            Call::Delete { .. } | Call::Compact { .. } => CallKind::Deletion,
+            Call::Put { .. }
+            | Call::CompareAndSwap { .. }
+            | Call::PutBoth { .. }
+            | Call::Grant { .. } => CallKind::Write,
         }
     }
 }
 
-/// A client's call that has ended.
+/// A client's call. Until it ends, it counts as timed out.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CallRecord {
-    pub(crate) kind: CallKind,
+struct CallRecord {
+    kind: CallKind,
     /// The member to which the client sent it last, if that is known.
-    pub(crate) member: Option<usize>,
-    pub(crate) begun: Instant,
-    pub(crate) ended: Instant,
-    /// `DeadlineExceeded` if the client gave up.
-    pub(crate) code: Code,
+    member: Option<usize>,
+    /// When it was due.
+    begun: Instant,
+    ended: Instant,
+    code: Code,
 }
+
+/// A call that has not ended. One that was due after the run has no record.
+#[must_use]
+pub(crate) struct OpenCall(Option<usize>);
 
 impl CallRecord {
     /// An error about the request itself, such as "lease not found", is an answer, too.
@@ -78,24 +90,17 @@ struct FaultPhase {
     faults: Option<Faults>,
 }
 
-/// The later event by which an action takes effect.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Effect {
-    AnyElection,
-    ElectionOf(usize),
-    MembershipChange,
-}
-
 /// Follows one run. Its times count from the scenario's `0s`.
 pub(crate) struct Monitor {
     knobs: Knobs,
     objectives: Vec<Objective>,
     faults: Faults,
     phases: Vec<FaultPhase>,
-    /// The actions that have had no effect so far, and what would show one.
-    missed: Vec<(String, Option<Effect>)>,
-    /// The calls that began during the run.
+    effects: Effects,
+    /// The calls that were due during the run.
     calls: Vec<CallRecord>,
+    /// How many of them have not ended.
+    open_calls: usize,
     /// The time and the winner of each election.
     leaders: Vec<(Instant, usize)>,
     lost_leases: BTreeSet<usize>,
@@ -116,8 +121,9 @@ impl Monitor {
                 faults: (!bootstraps).then(|| faults.clone()),
             }],
             faults,
-            missed: Vec::new(),
+            effects: Effects::default(),
             calls: Vec::new(),
+            open_calls: 0,
             leaders: Vec::new(),
             lost_leases: BTreeSet::new(),
             silent_watches: BTreeSet::new(),
@@ -129,18 +135,30 @@ impl Monitor {
         &self.faults
     }
 
-    pub(crate) fn on_action(&mut self, now: Instant, action: &ResolvedAction) {
-        let effect = self.awaited_effect(action).filter(|_| !action.misses());
-        let is_at_the_end = self.knobs.run <= now.since(Instant(0));
-        if action.misses() || effect.is_some() || is_at_the_end {
-            self.missed.push((format!("`{}` at {}", action.action, seconds(now)), effect));
-        }
+    /// Adds an action to the record of faults. Returns its effect, if that record is all that it changes.
+    pub(crate) fn on_action(&mut self, now: Instant, action: &ResolvedAction) -> Effect {
+        self.effects.begin_action();
+        let former = self.faults.clone();
         let is_described = self.faults.apply(now, action);
         let before = self.phases.last().and_then(|phase| phase.faults.as_ref());
         if before.is_some_and(|before| !is_described || *before != self.faults) {
             let faults = is_described.then(|| self.faults.clone());
             self.phases.push(FaultPhase { from: now, faults });
         }
+        Effect::of_change(former != self.faults)
+    }
+
+    /// A driver has carried out an action of the scenario.
+    pub(crate) fn on_effect(&mut self, now: Instant, action: &ResolvedAction, effect: Effect) {
+        // Its figures would show nothing of it.
+        let is_too_late = now >= self.end() && !self.objectives.is_empty();
+        let effect = if is_too_late { Effect::Missed("no call is due after it") } else { effect };
+        self.effects.record(now, action, effect);
+    }
+
+    /// An event that an action may await has happened to a member.
+    pub(crate) fn on_cue(&mut self, cue: Cue, member: usize) {
+        self.effects.on_cue(cue, member);
     }
 
     /// The scenario's first members are the voters, and nothing is left of the actions that [`Faults`] cannot
@@ -156,42 +174,38 @@ impl Monitor {
         self.faults.clear();
     }
 
-    pub(crate) fn on_call(&mut self, call: CallRecord) {
-        if call.begun < self.end() {
-            self.calls.push(call);
+    pub(crate) fn begin_call(&mut self, kind: CallKind, due: Instant) -> OpenCall {
+        if due >= self.end() {
+            return OpenCall(None);
         }
+        let (ended, code) = (due.after(self.knobs.timeout), Code::DeadlineExceeded);
+        self.calls.push(CallRecord { kind, member: None, begun: due, ended, code });
+        self.open_calls += 1;
+        OpenCall(Some(self.calls.len() - 1))
+    }
+
+    /// Ends a call that was last sent to `member`, with `DeadlineExceeded` if the client has given up.
+    pub(crate) fn end_call(
+        &mut self,
+        call: OpenCall,
+        member: Option<usize>,
+        now: Instant,
+        code: Code,
+    ) {
+        let OpenCall(Some(number)) = call else { return };
+        self.calls[number] = CallRecord { member, ended: now, code, ..self.calls[number] };
+        self.open_calls -= 1;
+    }
+
+    /// Whether a call of the run has not ended. The faults last until then, or their end would serve it.
+    pub(crate) fn has_open_calls(&self) -> bool {
+        self.open_calls > 0
     }
 
     pub(crate) fn on_election(&mut self, now: Instant, leader: usize) {
         if now <= self.end() {
             self.leaders.push((now, leader));
-            let shown = [Some(Effect::AnyElection), Some(Effect::ElectionOf(leader))];
-            self.missed.retain(|(_, effect)| !shown.contains(effect));
-        }
-    }
-
-    /// The cluster has accepted a change of its members that an action asked for.
-    pub(crate) fn on_membership_change(&mut self) {
-        let is_change = |(_, effect): &(_, _)| *effect == Some(Effect::MembershipChange);
-        if let Some(at) = self.missed.iter().rposition(is_change) {
-            self.missed.remove(at);
-        }
-    }
-
-    fn awaited_effect(&self, resolved: &ResolvedAction) -> Option<Effect> {
-        let leader = self.leaders.last().map(|(_, leader)| leader);
-        match resolved.action {
-            Action::KillNextLeader(_) | Action::IsolateNextLeader(_) => Some(Effect::AnyElection),
-            Action::MoveLeader(_) => resolved
-                .these
-                .first()
-                .filter(|to| Some(*to) != leader)
-                .copied()
-                .map(Effect::ElectionOf),
-            Action::Add(_) | Action::AddLearner(_) | Action::Promote(_) | Action::Remove(_) => {
-                Some(Effect::MembershipChange)
-            }
-            _ => None,
+            self.effects.on_cue(Cue::Election, leader);
         }
     }
 
@@ -211,9 +225,9 @@ impl Monitor {
         self.check_outages()
     }
 
-    pub(crate) fn check_objectives(&self) -> Result<(), Violation> {
-        if let Some((action, _)) = self.missed.first().filter(|_| !self.objectives.is_empty()) {
-            return Err(Violation::new("scenario", format!("{action} had no effect")));
+    fn check_objectives(&self) -> Result<(), Violation> {
+        if let Some(line) = self.effects.first_miss().filter(|_| !self.objectives.is_empty()) {
+            return Err(Violation::new("scenario", line));
         }
         let seen = self.availability();
         match self.objectives.iter().find(|objective| !objective.is_met(&seen)) {

@@ -17,7 +17,12 @@ const SHARE_CALLS_MIN: usize = 30;
 
 impl Monitor {
     pub(super) fn limits(&self) -> HealthLimits<'_> {
-        HealthLimits { knobs: &self.knobs, writes: self.writes().count() as u64 }
+        let commits =
+            |call: &&CallRecord| matches!(call.kind, CallKind::Write | CallKind::Deletion);
+        HealthLimits {
+            knobs: &self.knobs,
+            writes: self.calls.iter().filter(commits).count() as u64,
+        }
     }
 
     pub(super) fn check_outages(&self) -> Result<(), Violation> {

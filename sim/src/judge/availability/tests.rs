@@ -1,7 +1,8 @@
 //! Made-up runs: which of them are outages, and which figures they have.
 
 use super::*;
-use crate::language::Share;
+use crate::language::{Action, Share};
+use crate::machine::membership::MembershipChange;
 use std::time::Duration;
 
 /// Whether the call to a member in a second is served.
@@ -9,12 +10,19 @@ type Serves = fn(usize, u64) -> bool;
 
 /// A minute in which n1 leads, and each member gets a write a second, which ends after 100 ms.
 fn monitor(text: &str, serves: Serves) -> Monitor {
-    let scenario = Scenario::parse(&format!("run 60s\n{}", text.replace("; ", "\n"))).expect(text);
+    let scenario = Scenario::parse(&format!("miniature 1\nrun 60s\n{}", text.replace("; ", "\n")))
+        .expect(text);
     let (mut monitor, machines) = (Monitor::new(&scenario), scenario.knobs.machines());
     monitor.on_election(Instant(0), 0);
     for (at, action) in &scenario.actions {
         let action = ResolvedAction::new(action, |it| it.resolve(machines, Some(0), |_| true));
-        monitor.on_action(Instant(0).after(*at), &action);
+        let effect = monitor.on_action(Instant(0).after(*at), &action);
+        let effect = if matches!(action.action, Action::Remove(_)) {
+            Effect::Awaits(Cue::Change(MembershipChange::Remove))
+        } else {
+            effect
+        };
+        monitor.on_effect(Instant(0).after(*at), &action, effect);
         // With the autopilot, the cluster bootstraps as soon as it is started.
         if at.is_zero() {
             monitor.on_steady_state(Instant(0));
@@ -24,13 +32,8 @@ fn monitor(text: &str, serves: Serves) -> Monitor {
         let begun = Instant(0).after(Duration::from_secs(second));
         let ended = begun.after(Duration::from_millis(100));
         let code = if serves(member, second) { Code::Ok } else { Code::Unavailable };
-        monitor.on_call(CallRecord {
-            kind: CallKind::Write,
-            member: Some(member),
-            begun,
-            ended,
-            code,
-        });
+        let call = monitor.begin_call(CallKind::Write, begun);
+        monitor.end_call(call, Some(member), ended, code);
     }
     monitor
 }
@@ -107,14 +110,34 @@ fn figures_leave_out_the_first_election_and_are_checked() {
         ("expect gap <= 5.1s; expect served >= 90%; expect elections <= 0", None),
         ("expect gap <= 5s", Some("gap")),
         ("expect served >= 90.1%", Some("served")),
-        ("at 30s move-leader n1; expect gap <= 1m", None),
-        ("at 30s move-leader n2; expect gap <= 1m", Some("scenario")),
+        ("at 30s fix-disk n1; expect gap <= 1m", None),
         ("at 30s remove n2; expect gap <= 1m", Some("scenario")),
-        ("at 30s kill-next-leader 0s; expect gap <= 1m", Some("scenario")),
         ("at 60s kill all; expect gap <= 1m", Some("scenario")),
         ("at 30s cut leader from n1; expect gap <= 1m", Some("scenario")),
     ] {
         assert_eq!(violated(text, serves), expected, "{text}");
     }
     assert_eq!(monitor("", |_, _| false).availability().longest_gap, Duration::from_secs(60));
+}
+
+#[test]
+fn a_call_counts_from_when_it_is_due_and_only_a_write_that_needs_room_ends_a_gap() {
+    let at = |second| Instant(0).after(Duration::from_secs(second));
+    let (key, lease) = (String::from("k"), keel_core::LeaseId::NONE);
+    let put = Call::Put { key: key.clone(), value: key.clone(), lease };
+    let mut monitor = Monitor::new(&Scenario::parse("run 20s").expect("it is valid"));
+    for (second, call, code) in [
+        (0, &put, Code::Ok),
+        (1, &put, Code::ResourceExhausted),
+        (3, &Call::Delete { key }, Code::Ok),
+        (5, &put, Code::NotFound),
+        (8, &put, Code::Ok),
+    ] {
+        let open = monitor.begin_call(CallKind::of(call), at(second));
+        monitor.end_call(open, None, at(second), code);
+    }
+    let _never_ended = monitor.begin_call(CallKind::Read, at(19));
+    let seen = monitor.availability();
+    assert_eq!((seen.served, seen.calls, seen.longest_gap.as_secs()), (4, 6, 7));
+    assert!(monitor.has_open_calls());
 }

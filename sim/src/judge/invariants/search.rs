@@ -5,6 +5,7 @@
 use super::Violation;
 use crate::run::history::{Call, History, Outcome, second_value};
 use porcupine_rs::{CheckResult, Model, Operation};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -18,33 +19,61 @@ struct Register;
 #[derive(Clone, Debug)]
 enum RegisterOp {
     Write(Option<String>),
+    /// A deletion without a response is sent.
+    MayDelete,
     /// A successful compare-and-swap.
     Swap(Option<String>, String),
     /// A compare-and-swap without a response: it may have had either result.
     MaySwap(Option<String>, String),
     Read(Option<String>),
-    /// A failed compare-and-swap, which read the value.
-    NotSwapped(Option<String>, Option<String>),
+    Impossible,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct RegisterState {
+    value: Option<String>,
+    /// The deletions without a response that may still happen. They are all alike, and an outage leaves hundreds.
+    /// Counting them spares the search their subsets.
+    deletions: usize,
+}
+
+impl RegisterState {
+    /// The state in which an operation finds this value, if need be because a deletion has just happened.
+    fn finding(&self, value: &Option<String>) -> Option<RegisterState> {
+        if *value == self.value {
+            return Some(self.clone());
+        }
+        let deletions = self.deletions.checked_sub(1).filter(|_| value.is_none())?;
+        Some(RegisterState { value: None, deletions })
+    }
+
+    fn with(&self, value: Option<&String>) -> RegisterState {
+        RegisterState { value: value.cloned(), deletions: self.deletions }
+    }
 }
 
 impl Model for Register {
-    type State = Option<String>;
+    type State = RegisterState;
     type Op = RegisterOp;
     type Metadata = ();
 
-    fn init() -> Option<String> {
-        None
+    fn init() -> RegisterState {
+        RegisterState::default()
     }
 
-    fn step(state: &Option<String>, act: &RegisterOp) -> (bool, Option<String>) {
-        match act {
-            RegisterOp::Write(value) => (true, value.clone()),
-            RegisterOp::Swap(from, to) => (from == state, Some(to.clone())),
-            RegisterOp::MaySwap(from, to) if from == state => (true, Some(to.clone())),
-            RegisterOp::MaySwap(..) => (true, state.clone()),
-            RegisterOp::Read(seen) => (seen == state, state.clone()),
-            RegisterOp::NotSwapped(from, seen) => (seen == state && from != state, state.clone()),
-        }
+    fn step(state: &RegisterState, op: &RegisterOp) -> (bool, RegisterState) {
+        let swapped = |from, to| state.finding(from).map(|it| it.with(Some(to)));
+        let next = match op {
+            RegisterOp::Write(value) => Some(state.with(value.as_ref())),
+            RegisterOp::MayDelete => {
+                Some(RegisterState { deletions: state.deletions + 1, ..state.clone() })
+            }
+            RegisterOp::Swap(from, to) => swapped(from, to),
+            RegisterOp::MaySwap(from, to) => swapped(from, to).or_else(|| Some(state.clone())),
+            RegisterOp::Read(seen) => state.finding(seen),
+            RegisterOp::Impossible => None,
+        };
+        (next.is_some(), next.unwrap_or_default())
     }
 }
 
@@ -67,21 +96,51 @@ pub fn check(history: &History) -> Result<(), Violation> {
         if answer.is_none() && !explains {
             continue;
         }
-        let ended = answer.map_or(i64::MAX, |(ended, _)| nanos(ended.0));
         for (key, act) in register_ops(&operation.call, answer.map(|(_, outcome)| outcome)) {
+            let ended = match answer {
+                Some((ended, _)) => nanos(ended.0),
+                None if matches!(act, RegisterOp::MayDelete) => nanos(operation.begun.0),
+                None => i64::MAX,
+            };
             let op = Operation { return_time: ended, ..open(operation.begun.0, act) };
             keys.entry(key).or_default().push(op);
         }
     }
     for (key, operations) in keys {
-        let found = porcupine_rs::check_operations_timeout::<Register>(&operations, SEARCH_TIMEOUT);
-        if found == CheckResult::Illegal {
+        let operations = without_implied(operations, &found);
+        let result =
+            porcupine_rs::check_operations_timeout::<Register>(&operations, SEARCH_TIMEOUT);
+        if result == CheckResult::Illegal {
             let what =
                 format!("the {} operations on {key} have no linearizable order", operations.len());
             return Err(Violation::new("search", what));
         }
     }
     Ok(())
+}
+
+/// Leaves out each operation that fits any order of the others, because it can stand next to one that began later and
+/// ended earlier: a read next to one of the same value, and a write that nobody has read right before any write. An
+/// outage ends with hundreds of those at once, whose subsets no search would get through.
+fn without_implied(
+    mut operations: Vec<Operation<Register>>,
+    found: &BTreeSet<&str>,
+) -> Vec<Operation<Register>> {
+    operations.sort_by_key(|it| (Reverse(it.call_time), it.return_time));
+    let (mut write_ended, mut read_ended) = (i64::MAX, BTreeMap::new());
+    operations.retain(|operation| {
+        let (first_end, is_needed) = match &operation.op {
+            RegisterOp::Write(value) => {
+                (&mut write_ended, value.as_deref().is_none_or(|it| found.contains(it)))
+            }
+            RegisterOp::Read(seen) => (read_ended.entry(seen.clone()).or_insert(i64::MAX), false),
+            _ => return true,
+        };
+        let is_innermost = operation.return_time < *first_end;
+        *first_end = operation.return_time.min(*first_end);
+        is_needed || is_innermost
+    });
+    operations
 }
 
 /// The register operations of a request, as its response describes them or as they may have
@@ -95,9 +154,12 @@ fn register_ops<'a>(call: &'a Call, outcome: Option<&Outcome>) -> Vec<(&'a str, 
         (Call::PutBoth { key, value, other, .. }, _) => {
             vec![(key, write(value)), (other, write(&second_value(value)))]
         }
+        (Call::Delete { key }, None) => vec![(key, RegisterOp::MayDelete)],
         (Call::Delete { key }, _) => vec![(key, RegisterOp::Write(None))],
         (Call::CompareAndSwap { key, from, .. }, Some(Outcome::Read { found, .. })) => {
-            vec![(key, RegisterOp::NotSwapped(from.clone(), value(found)))]
+            // One that has failed although it found its value fits no order.
+            let seen = value(found);
+            vec![(key, if *from == seen { RegisterOp::Impossible } else { RegisterOp::Read(seen) })]
         }
         (Call::CompareAndSwap { key, from, to }, None) => {
             vec![(key, RegisterOp::MaySwap(from.clone(), to.clone()))]
@@ -203,6 +265,36 @@ mod tests {
             (5, Some(6), swap(), wrote()),
         ])
         .expect("the first attempt came last");
+    }
+
+    #[test]
+    fn a_deletion_without_a_response_explains_one_absence_after_it_was_sent() {
+        let absent = || Outcome::Read { revision: 0, found: None };
+        let history = |deletions: &[u64]| {
+            let delete = |at: &u64| (*at, None, Call::Delete { key: "k".into() }, wrote());
+            let answered = [
+                (10, Some(11), put("a"), wrote()),
+                (12, Some(13), get(), absent()),
+                (20, Some(21), put("b"), wrote()),
+                (22, Some(23), get(), absent()),
+            ];
+            deletions.iter().map(delete).chain(answered).collect()
+        };
+        for (deletions, has_order) in
+            [([0, 0], true), ([12, 22], true), ([0, 24], false), ([14, 15], false)]
+        {
+            assert_eq!(judged(history(&deletions)).is_ok(), has_order, "{deletions:?}");
+        }
+    }
+
+    #[test]
+    fn a_stale_read_is_found_behind_hundreds_of_calls_that_have_waited() {
+        let waiting = (2..400).map(|begun| match begun % 2 {
+            0 => (begun, Some(1000), put(&format!("unread {begun}")), wrote()),
+            _ => (begun, Some(1000), get(), saw("a")),
+        });
+        let others = [(0, Some(1), put("a"), wrote()), (1001, Some(1002), get(), saw("a"))];
+        assert!(judged(waiting.chain(others).collect()).is_err());
     }
 
     #[test]

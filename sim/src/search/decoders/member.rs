@@ -80,7 +80,7 @@ impl TestMember {
     /// A member of a one-member cluster that was just elected.
     pub(super) fn new() -> TestMember {
         let node = Node::with_resources(
-            config(0, &Knobs::default()),
+            config(0, &Knobs::miniature()),
             boot(),
             1,
             Instant(0),

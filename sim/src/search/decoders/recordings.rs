@@ -44,7 +44,7 @@ fn inputs() -> Vec<Input> {
 
 fn seeds() -> Vec<Vec<u8>> {
     let mut node = Node::with_resources(
-        config(0, &Knobs::default()),
+        config(0, &Knobs::miniature()),
         boot(),
         1,
         Instant(0),

@@ -28,8 +28,8 @@ fn seeds() -> Vec<Vec<u8>> {
         String::from("http://127.0.0.1:2379/"),
         File::Segment(0xa1).name(),
         wal::name(3, 0xabc),
-        Scenario::random(Level::Core, 3).to_string(),
-        Scenario::random(Level::World, 5).to_string(),
+        Scenario::draft(Level::Core, 3).to_string(),
+        Scenario::draft(Level::World, 5).to_string(),
     ]
     .iter()
     .zip(0..)

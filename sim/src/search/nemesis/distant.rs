@@ -34,7 +34,7 @@ pub(super) fn healthy(level: Level, seed: u64) -> Option<Scenario> {
         checkpoint: 10_000,
         catch_up: 5000,
         run,
-        ..Knobs::default()
+        ..Knobs::miniature()
     };
     let actions = vec![
         (Duration::ZERO, Action::Delay(Target::All, Target::All, round_trip / 2)),

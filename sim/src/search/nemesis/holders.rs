@@ -17,7 +17,7 @@ pub(super) fn draw(seed: u64) -> Scenario {
         checkpoint: *random.pick(&[20, 200]),
         think: Duration::from_millis(random.between(10, 30)),
         run: Duration::from_secs(30),
-        ..Knobs::default()
+        ..Knobs::miniature()
     };
     let disk = Size(random.between(8, 12) * knobs.keys * knobs.value_size);
     let actions = vec![(Duration::from_secs(1), Action::LimitDisk(Target::All, disk))];

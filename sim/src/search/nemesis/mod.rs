@@ -9,6 +9,7 @@ mod holders;
 mod servers;
 mod twins;
 
+use crate::language::Platform;
 use crate::language::{Action, Knobs, Level, Rights, Scenario, Target};
 use crate::machine::random::Random;
 use keel_core::limits::{LEASE_CHECKPOINT_INTERVAL, REQUEST_BYTES_MAX};
@@ -18,14 +19,33 @@ use std::time::Duration;
 /// its links must be five seconds old, and earlier faults need time to end.
 const CALM: Duration = Duration::from_secs(7);
 
+/// The seeds that have production's sizes.
+const LIFE_SIZE_PER_MILLE: u64 = 60;
+
 /// How many times slower some runs are, so that they reach what happens every five minutes.
 const SLOW_MOTION: u32 = 60;
 
 impl Scenario {
-    /// The scenario that a seed draws.
+    /// The scenario that a seed draws. Some take a run to draw, which tells what faults their cluster can afford.
     #[must_use]
     pub fn random(level: Level, seed: u64) -> Scenario {
-        draw_scenario(level, seed)
+        Scenario::draft(level, seed).vetted()
+    }
+
+    /// The same with all its faults, for [`Scenario::rehearse`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn draft(level: Level, seed: u64) -> Scenario {
+        let mut scenario = draw_scenario(level, seed);
+        // Holders of disk space need their small disks, and so small files. A lost disk changes the members' flags,
+        // also if the rehearsal then leaves it out.
+        let needs_miniature =
+            scenario.knobs.holders > 0 || level == Level::World && scenario.loses_files();
+        if !needs_miniature && Random::stream(seed, "sizes").happens(LIFE_SIZE_PER_MILLE) {
+            let Knobs { miniature, checkpoint, catch_up, segment, .. } = Knobs::default();
+            scenario.knobs = Knobs { miniature, checkpoint, catch_up, segment, ..scenario.knobs };
+        }
+        scenario
     }
 }
 
@@ -33,7 +53,7 @@ impl Scenario {
 #[must_use]
 pub fn turmoil_scenario(seed: u64) -> Scenario {
     // Some odd seeds are twin runs, which have no load.
-    crate::drivers::turmoil_net::restricted(Scenario::random(Level::World, 2 * seed))
+    Scenario::draft(Level::World, 2 * seed).restricted_to(Platform::Turmoil)
 }
 
 fn draw_scenario(level: Level, seed: u64) -> Scenario {
@@ -151,7 +171,7 @@ fn knobs(seed: u64, random: &mut Random) -> Knobs {
         old,
         compact_pause: Duration::from_millis(compact_pause),
         tick,
-        ..Knobs::default()
+        ..Knobs::miniature()
     }
 }
 
@@ -543,8 +563,8 @@ mod tests {
     fn a_seed_draws_one_plan_and_it_can_be_written_down() {
         let levels = [Level::Core, Level::World, Level::Autopilot];
         for (seed, level) in (0..50).flat_map(|seed| levels.map(|level| (seed, level))) {
-            let scenario = draw_scenario(level, seed);
-            assert_eq!(scenario, draw_scenario(level, seed));
+            let scenario = Scenario::draft(level, seed);
+            assert_eq!(scenario, Scenario::draft(level, seed));
             let read = Scenario::parse(&scenario.to_string()).expect("what is drawn is clear");
             assert_eq!(read, scenario);
         }

@@ -21,7 +21,7 @@ pub(super) fn draw(seed: u64) -> Scenario {
         shards: random.between(1, 2),
         lease_ttl: Duration::from_secs(*random.pick(&[5, 10, 30])),
         run: BEGIN + lasts + RECOVERY,
-        ..Knobs::default()
+        ..Knobs::miniature()
     };
     let mut actions: Vec<_> =
         [BEGIN, BEGIN + lasts].into_iter().zip(fault(lasts, &mut random)).collect();

@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn a_member_that_refuses_another_ones_word_is_seen() {
-        let mut world = Walk::new(Scenario::without_actions(Knobs::default()));
+        let mut world = Walk::new(Scenario::without_actions(Knobs::miniature()));
         let note = Note::PeerRefused { peer: member_id(1), why: "it cuts what is committed" };
         assert!(world.oracle.note(0, &note, &world.members, &mut world.env).is_err());
     }

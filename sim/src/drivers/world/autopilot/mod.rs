@@ -22,6 +22,7 @@ use super::addresses::Addresses;
 use super::machine::Machine;
 use super::net::WorldNet;
 use super::{World, size};
+use crate::judge::availability::effects::{Cue, Effect, NO_COPY};
 use crate::judge::invariants::autopilot::Ledger;
 use crate::language::Action;
 use crate::machine::device::Device;
@@ -47,14 +48,19 @@ use std::time::Duration;
 /// declaration may have to lapse, and clients to find a new address.
 const CALM: Duration = Duration::from_secs(180);
 
-/// Runs the plan of a world.
+const NO_CLUSTER: &str = "there is no cluster yet";
+
+/// Runs the scenario of a world.
 pub(super) fn simulate(world: &mut World) -> Result<(), Violation> {
     let (scenario, mut fleet) = (world.scenario.clone(), Fleet::new(world));
     for (at, action) in &scenario.actions {
         fleet.run_until(Instant(0).after(scenario.knobs.run.min(*at)))?;
-        fleet.carry_out(action);
+        fleet.run_action(action);
     }
     fleet.run_until(Instant(0).after(scenario.knobs.run))?;
+    while fleet.world.context.monitor.borrow().has_open_calls() {
+        fleet.run_until(fleet.now().after(scenario.knobs.tick))?;
+    }
     fleet.end_faults();
     fleet.come_to_rest()?;
     world.context.monitor.borrow().check()
@@ -140,54 +146,79 @@ impl Fleet<'_> {
         Ok(())
     }
 
-    fn carry_out(&mut self, action: &Action) {
+    fn run_action(&mut self, action: &Action) {
+        let was_healed = self.is_healed;
+        self.note_fault(action);
+        let (resolved, recorded) = self.world.record_action(action);
+        // That record lacks names and addresses.
+        let recorded = if *action == Action::Heal && !was_healed { Effect::Done } else { recorded };
+        let effect = if resolved.misses() { recorded } else { self.carry_out(&resolved, recorded) };
+        self.world.record_effect(&resolved, effect);
+    }
+
+    fn carry_out(&mut self, resolved: &ResolvedAction, recorded: Effect) -> Effect {
         use NeighbourKind::{
             CloneOf, Cluster, NewHost, RestoredCopy, SecondCluster, StaleCloneOf, TwinOf, WebServer,
         };
-        self.note_fault(action);
-        let ResolvedAction { these, those, .. } =
-            ResolvedAction::new(action, |target| self.world.resolve_target(target));
-        let that = those.first().copied();
-        let each = |fleet: &mut Self, act: &dyn Fn(&mut Self, usize)| {
-            fleet.world.record_action(action);
+        let (these, that) = (&resolved.these, resolved.those.first().copied());
+        let copied = self.world.with_saved_disk(these);
+        let each = |fleet: &mut Self, these: &[usize], act: &dyn Fn(&mut Self, usize)| {
             these.iter().for_each(|at| act(fleet, *at));
+            Effect::done_or(!these.is_empty(), NO_COPY)
         };
-        let once = |fleet: &mut Self, act: &dyn Fn(&mut Self)| {
-            fleet.world.record_action(action);
-            act(fleet);
-        };
-        match *action {
-            Action::Start(_) => each(self, &Fleet::start),
-            Action::WipeDisk(_) => each(self, &Fleet::wipe),
-            Action::RevertDisk(_) => each(self, &Fleet::revert),
-            Action::RevertDiskAtRest(_) => each(self, &|it, at| it.pending_revert = Some(at)),
-            Action::ChangeAddress(_) => each(self, &Fleet::relocate),
-            Action::ReuseAddress(_) => each(self, &Fleet::reuse_address),
+        match resolved.action {
+            Action::Start(_) => {
+                let can_start =
+                    |at: &usize| self.declared[*at].is_some() && self.machine(*at).can_start();
+                let effect = Effect::of_change(these.iter().any(can_start));
+                these.iter().for_each(|at| self.start(*at));
+                effect
+            }
+            Action::WipeDisk(_) => each(self, these, &Fleet::wipe),
+            Action::RevertDisk(_) => each(self, &copied, &Fleet::revert),
+            Action::RevertDiskAtRest(_) if copied.is_empty() => Effect::Missed(NO_COPY),
+            Action::RevertDiskAtRest(_) => {
+                self.pending_revert = copied.last().copied();
+                Effect::Awaits(Cue::Revert)
+            }
+            Action::ChangeAddress(_) => each(self, these, &Fleet::relocate),
+            Action::ReuseAddress(_) => each(self, these, &Fleet::reuse_address),
             Action::BreakDns(_) | Action::RedirectDns(..) => {
-                each(self, &|it, at| it.misname(at, that))
+                each(self, these, &|it, at| it.misname(at, that))
             }
-            Action::Resize(count) => once(self, &|it| it.begin_rollout(size(count))),
-            Action::RollBack => once(self, &Fleet::roll_back),
-            Action::Recover => once(self, &Fleet::recover),
-            Action::SaveSnapshot => once(self, &Fleet::save_snapshot),
-            Action::RestoreSnapshot => once(self, &Fleet::restore_snapshot),
-            Action::StartNeighbour => once(self, &|it| it.deploy_neighbour(Cluster)),
-            Action::StartRestoredCopy => once(self, &|it| it.deploy_neighbour(RestoredCopy)),
-            Action::StartWebServer => once(self, &|it| it.deploy_neighbour(WebServer)),
-            Action::StartNewHost => once(self, &|it| it.deploy_neighbour(NewHost)),
-            Action::StartClone(_) => each(self, &|it, at| it.deploy_neighbour(CloneOf(at))),
-            Action::StartStaleClone(_) => {
-                each(self, &|it, at| it.deploy_neighbour(StaleCloneOf(at)))
+            Action::Resize(count) => {
+                self.begin_rollout(size(count));
+                Effect::Done
             }
-            Action::StartTwin(_) => each(self, &|it, at| it.deploy_neighbour(TwinOf(at))),
-            Action::StartSecondCluster => once(self, &|it| it.deploy_neighbour(SecondCluster)),
-            Action::MoveToNeighbour => once(self, &Fleet::move_to_neighbour),
-            Action::RevertMove => once(self, &Fleet::revert_move),
-            Action::Rename(_) => each(self, &Fleet::rename),
-            Action::UpdateMember(_) => each(self, &Fleet::update_member),
-            Action::ToggleAutopilot(_) => each(self, &Fleet::toggle_autopilot),
-            Action::Heal => once(self, &Fleet::heal),
-            _ => self.world.run_action(action),
+            Action::RollBack => self.roll_back(),
+            Action::Recover => self.recover(),
+            Action::SaveSnapshot => self.save_snapshot(),
+            Action::RestoreSnapshot => self.restore_snapshot(),
+            Action::StartNeighbour => self.deploy_neighbour(Cluster),
+            Action::StartRestoredCopy if self.ledger.borrow().newest().is_none() => {
+                Effect::Missed(NO_CLUSTER)
+            }
+            Action::StartRestoredCopy => self.deploy_neighbour(RestoredCopy),
+            Action::StartWebServer => self.deploy_neighbour(WebServer),
+            Action::StartNewHost => self.deploy_neighbour(NewHost),
+            Action::StartSecondCluster => self.deploy_neighbour(SecondCluster),
+            Action::StartClone(_) => self.deploy_neighbour(CloneOf(these[0])),
+            Action::StartStaleClone(_) if copied.is_empty() => Effect::Missed(NO_COPY),
+            Action::StartStaleClone(_) => self.deploy_neighbour(StaleCloneOf(copied[0])),
+            Action::StartTwin(_) => self.deploy_neighbour(TwinOf(these[0])),
+            Action::MoveToNeighbour => self.move_to_neighbour(),
+            Action::RevertMove => self.revert_move(),
+            Action::Rename(_) => each(self, these, &Fleet::rename),
+            Action::UpdateMember(_) => {
+                these.iter().for_each(|at| self.update_member(*at));
+                Effect::Awaits(Cue::Update)
+            }
+            Action::ToggleAutopilot(_) => each(self, these, &Fleet::toggle_autopilot),
+            Action::Heal => {
+                self.heal();
+                recorded
+            }
+            _ => self.world.carry_out(resolved, recorded),
         }
     }
 

@@ -4,6 +4,7 @@ use super::Fleet;
 use super::neighbour::NeighbourKind;
 use crate::drivers::world::addresses::peer_url;
 use crate::drivers::world::net::NEIGHBOUR;
+use crate::judge::availability::effects::Effect;
 use crate::judge::invariants::autopilot::{machine_at, majority};
 use crate::run::Violation;
 use keel_core::autopilot::{Peers, Wait};
@@ -82,17 +83,22 @@ impl Fleet<'_> {
         self.restart(at);
     }
 
-    pub(super) fn move_to_neighbour(&mut self) {
-        let Some(url) = self.second_cluster() else { return };
+    pub(super) fn move_to_neighbour(&mut self) -> Effect {
+        let Some(url) = self.second_cluster() else {
+            return Effect::Needless("no second cluster serves");
+        };
         self.destination = Some(Destination { url, called_since: self.now() });
         (0..self.declared.len()).for_each(|at| self.restart(at));
+        Effect::Done
     }
 
-    pub(super) fn revert_move(&mut self) {
-        self.stop_neighbour_if(|kind| kind == NeighbourKind::SecondCluster);
-        if self.destination.take().is_some() {
+    pub(super) fn revert_move(&mut self) -> Effect {
+        let has_stopped = self.stop_neighbour_if(|kind| kind == NeighbourKind::SecondCluster);
+        let has_moved = self.destination.take().is_some();
+        if has_moved {
             (0..self.declared.len()).for_each(|at| self.restart(at));
         }
+        Effect::of_change(has_stopped || has_moved)
     }
 
     /// Checks that the second cluster does not serve once the members have met it.

@@ -6,6 +6,7 @@ use super::{Fleet, writer};
 use crate::drivers::world::flags::listen;
 use crate::drivers::world::machine::Machine;
 use crate::drivers::world::net::{NEIGHBOUR, NEIGHBOUR_CLIENTS, PEERS, WorldNet};
+use crate::judge::availability::effects::Effect;
 use crate::judge::invariants::autopilot::machine_at;
 use crate::machine::member::{name, url};
 use crate::run::Violation;
@@ -41,7 +42,7 @@ pub(super) struct Neighbour {
 }
 
 impl Fleet<'_> {
-    pub(super) fn deploy_neighbour(&mut self, kind: NeighbourKind) {
+    pub(super) fn deploy_neighbour(&mut self, kind: NeighbourKind) -> Effect {
         let context = &self.world.context;
         let machine = Rc::new(Machine::new(context.neighbour_host(), &context.knobs));
         match self.neighbour.take() {
@@ -75,6 +76,7 @@ impl Fleet<'_> {
         let name = format!("{NEIGHBOUR}-{}", machine.boots.get());
         self.neighbour = Some(Neighbour { kind, machine, name, archive, cluster: None });
         self.restart_neighbour();
+        Effect::Done
     }
 
     /// The peer URL of the deployment's second cluster, while that serves.
@@ -84,10 +86,14 @@ impl Fleet<'_> {
         serves.then(|| format!("http://{name}:{PEERS}"))
     }
 
-    pub(super) fn stop_neighbour_if(&mut self, is_meant: fn(NeighbourKind) -> bool) {
-        if let Some(neighbour) = self.neighbour.as_ref().filter(|it| is_meant(it.kind)) {
-            self.world.end_process(&neighbour.machine, false);
-        }
+    /// Returns whether such a neighbour was running.
+    pub(super) fn stop_neighbour_if(&mut self, is_meant: fn(NeighbourKind) -> bool) -> bool {
+        let Some(neighbour) = self.neighbour.as_ref().filter(|it| is_meant(it.kind)) else {
+            return false;
+        };
+        let was_running = neighbour.machine.should_run.get();
+        self.world.end_process(&neighbour.machine, false);
+        was_running
     }
 
     /// Moves a member away, and the neighbour to its address.

@@ -2,6 +2,7 @@
 
 use super::{Fleet, neighbour};
 use crate::drivers::world::machine::Machine;
+use crate::judge::availability::effects::Cue;
 use crate::judge::invariants::autopilot::Disk;
 use crate::judge::invariants::copies::{Holdings, check_deletion};
 use crate::language::CoveragePoint;
@@ -50,6 +51,7 @@ impl Fleet<'_> {
             self.log(&format!("-- {} is set back to its old copy", name(at)));
             self.ledger.borrow_mut().disturb();
             self.revert(at);
+            self.world.context.on_cue(Cue::Revert, at);
             return self.start(at);
         }
         let (context, size) = (&self.world.context, self.rollout.size);

@@ -1,8 +1,9 @@
 //! What an operator does when the autopilot asks for it.
 
-use super::Fleet;
 use super::archive::Archive;
+use super::{Fleet, NO_CLUSTER};
 use crate::drivers::world::net::NEIGHBOUR;
+use crate::judge::availability::effects::{Cue, Effect};
 use crate::judge::invariants::autopilot::machine_at;
 use crate::judge::invariants::copies::Holdings;
 use crate::machine::member::name;
@@ -91,25 +92,27 @@ impl Fleet<'_> {
         true
     }
 
-    pub(super) fn save_snapshot(&mut self) {
+    pub(super) fn save_snapshot(&mut self) -> Effect {
         self.snapshot = self.ledger.borrow().newest().cloned();
+        Effect::done_or(self.snapshot.is_some(), NO_CLUSTER)
     }
 
-    pub(super) fn restore_snapshot(&mut self) {
-        let Some(view) = &self.snapshot else { return };
+    pub(super) fn restore_snapshot(&mut self) -> Effect {
+        let Some(view) = &self.snapshot else { return Effect::Needless("there is no snapshot") };
         self.archive.request_snapshot(view, self.now());
         self.ledger.borrow_mut().on_archive(view);
         (0..self.declared.len()).for_each(|at| self.wipe(at));
+        Effect::Done
     }
 
     /// Asks for a recovery as `etcdctl` does, by the first page that names a survivor.
-    pub(super) fn recover(&mut self) {
+    pub(super) fn recover(&mut self) -> Effect {
         let mut pages = (0..self.declared.len()).filter_map(|at| self.page(at));
         let named = pages.find_map(|page| Some((page.best_survivor.clone()?, page)));
-        let Some((url, StatusPage { cluster, members, .. })) = named else { return };
-        if url.contains(NEIGHBOUR) {
-            return;
-        }
+        let named = named.filter(|(url, _)| !url.contains(NEIGHBOUR));
+        let Some((url, StatusPage { cluster, members, .. })) = named else {
+            return Effect::Needless("no status names a survivor");
+        };
         let at = machine_at(&url);
         let survivors = members.iter().filter(|member| member.state == "running");
         let revision = survivors.map(|member| member.revision).max().unwrap_or_default();
@@ -120,5 +123,6 @@ impl Fleet<'_> {
         ));
         self.ledger.borrow_mut().on_consent(at, id, revision);
         self.world.request_recovery(at, RECOVER_PATH, cluster);
+        Effect::Awaits(Cue::Recovery)
     }
 }

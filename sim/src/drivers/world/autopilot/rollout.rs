@@ -1,6 +1,7 @@
 //! Changes the declared members as an orchestrator does: one machine at a time, while the others keep a quorum.
 
 use super::Fleet;
+use crate::judge::availability::effects::Effect;
 use crate::judge::invariants::autopilot::majority;
 use crate::machine::member::name;
 use keel_core::Instant;
@@ -72,13 +73,15 @@ impl Fleet<'_> {
     }
 
     /// A StatefulSet deletes the pods beyond its replicas at once, and keeps their volumes.
-    pub(super) fn roll_back(&mut self) {
+    pub(super) fn roll_back(&mut self) -> Effect {
         let size = self.rollout.previous;
+        let effect = Effect::of_change(size != self.rollout.size);
         for at in size..self.declared.len() {
             self.world.end_process(&self.machine(at), false);
             self.declared[at] = None;
         }
         self.begin_rollout(size);
+        effect
     }
 
     /// Takes the next step, if it is due.

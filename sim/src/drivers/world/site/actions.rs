@@ -4,8 +4,10 @@ use super::Site;
 use super::layout::{HostSetup, Tenant};
 use super::records::VolumeRecord;
 use crate::drivers::world::net::{PEERS, WorldNet};
+use crate::judge::availability::effects::{Effect, NO_COPY};
 use crate::language::Action;
 use crate::machine::device::Device;
+use crate::machine::faults::ResolvedAction;
 use crate::machine::member::{CLUSTER, id, name, url};
 use keel_core::autopilot::Deployment;
 use keel_core::members::{Cluster, Member};
@@ -16,15 +18,37 @@ use std::rc::Rc;
 impl Site<'_> {
     pub(super) fn carry_out(&mut self, action: &Action) {
         self.review_links();
-        let resolved = self.world.record_action(action);
+        let (mut resolved, _) = self.world.record_action(action);
+        let (line, effect) = (resolved.clone(), self.effect_of(&resolved));
+        if matches!(action, Action::RevertDisk(_)) {
+            resolved.these.retain(|at| self.layout.machines[*at].has_saved_disk);
+        }
         self.layout.apply(&resolved);
         match action {
             Action::Heal => self.heal(),
-            Action::FollowAdvice => self.follow_advice(true),
+            Action::FollowAdvice => {
+                let effect = Effect::done_or(self.follow_advice(true), "no advice applies");
+                return self.world.record_effect(&line, effect);
+            }
             _ if action.targets().count() == 1 => {
                 resolved.these.iter().for_each(|at| self.change_machine(action, *at))
             }
             _ => resolved.pairs().for_each(|pair| self.change_pair(action, pair)),
+        }
+        self.world.record_effect(&line, effect);
+    }
+
+    /// What an action will change.
+    fn effect_of(&self, ResolvedAction { action, these, .. }: &ResolvedAction) -> Effect {
+        let mut setups = these.iter().map(|at| self.layout.machines[*at]);
+        match action {
+            Action::Start(_) => {
+                Effect::of_change(these.iter().any(|at| !self.machine(*at).should_run.get()))
+            }
+            Action::Kill(_) | Action::PowerOff(_) => self.world.effect_on_processes(these),
+            Action::RevertDisk(_) => Effect::done_or(setups.any(|it| it.has_saved_disk), NO_COPY),
+            Action::Heal => Effect::of_change(self.layout.is_rewired),
+            _ => Effect::Done,
         }
     }
 

@@ -58,7 +58,10 @@ const REMEDIES: [(Remedy, &[&str]); 14] = [
 impl Site<'_> {
     /// Each deployment's operator does the first thing that applies. Unless they `may_start`, machines that are off
     /// are dead.
-    pub(super) fn follow_advice(&mut self, may_start: bool) {
+    ///
+    /// Returns whether any advice has applied.
+    pub(super) fn follow_advice(&mut self, may_start: bool) -> bool {
+        let mut has_followed = false;
         for is_ours in [true, false] {
             let machines = self.layout.select(|it| it.is_ours() == is_ours);
             let pages =
@@ -78,8 +81,10 @@ impl Site<'_> {
                 advised.find(|(remedy, at, page)| try_remedy(self, *remedy, *at, page).is_some())
             {
                 self.log(&format!("-- that was the advice of {}: {remedy:?}", name(at)));
+                has_followed = true;
             }
         }
+        has_followed
     }
 
     /// `None` if the remedy does not apply.

@@ -3,6 +3,7 @@
 use crate::clients::grpc::{Connection, origin};
 use crate::drivers::world::World;
 use crate::drivers::world::net::WorldNet;
+use crate::judge::availability::effects::Cue;
 use keel_core::auth::ROOT;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::auth_client::AuthClient;
@@ -41,6 +42,9 @@ impl World {
         let (net, member) = (WorldNet::of_clients(&self.context), self.leader().unwrap_or(0));
         self.scheduler.spawn_client(async move {
             let end = set_user_again(&net, member).await;
+            if end.is_ok() {
+                net.context.on_cue(Cue::Playbook, member);
+            }
             net.context.log_event(end.map_or("the playbook fails", |()| "the playbook is done"));
         });
     }

@@ -106,7 +106,7 @@ fn knobs(seed: u64, resizes: bool, random: &mut Random) -> Knobs {
         strict: *random.pick(&[1, 1, 0]),
         archive: millis(*random.pick(&[0, 2000])),
         run: Duration::from_secs(*random.pick(&[10, 25, 40])),
-        ..Knobs::default()
+        ..Knobs::miniature()
     }
 }
 
