@@ -16,7 +16,18 @@ use keel_server::config::{AutopilotConfig, InitialMembership};
 use std::rc::Rc;
 
 impl Site<'_> {
+    /// Carries out a line of the scenario, and records what has come of it.
+    pub(super) fn run_action(&mut self, action: &Action) {
+        let (line, effect) = self.perform(action);
+        self.world.record_effect(&line, effect);
+    }
+
+    /// Takes a step of the operator's own. It is in no file, so it is not reported if it is needless.
     pub(super) fn carry_out(&mut self, action: &Action) {
+        self.perform(action);
+    }
+
+    fn perform(&mut self, action: &Action) -> (ResolvedAction, Effect) {
         self.review_links();
         let (mut resolved, _) = self.world.record_action(action);
         let (line, effect) = (resolved.clone(), self.effect_of(&resolved));
@@ -27,15 +38,14 @@ impl Site<'_> {
         match action {
             Action::Heal => self.heal(),
             Action::FollowAdvice => {
-                let effect = Effect::done_or(self.follow_advice(true), "no advice applies");
-                return self.world.record_effect(&line, effect);
+                return (line, Effect::done_or(self.follow_advice(true), "no advice applies"));
             }
             _ if action.targets().count() == 1 => {
                 resolved.these.iter().for_each(|at| self.change_machine(action, *at))
             }
             _ => resolved.pairs().for_each(|pair| self.change_pair(action, pair)),
         }
-        self.world.record_effect(&line, effect);
+        (line, effect)
     }
 
     /// What an action will change.

@@ -72,7 +72,7 @@ impl Site<'_> {
     fn play(&mut self, scenario: &Scenario) -> Result<(), Violation> {
         for (at, action) in &scenario.actions {
             self.run_until(Instant(0).after(*at))?;
-            self.carry_out(action);
+            self.run_action(action);
         }
         self.run_until(Instant(0).after(scenario.knobs.run))
     }
