@@ -1,7 +1,7 @@
 //! A client that puts new keys through one machine, whichever cluster that belongs to, and the invariant `auth`.
 
 use crate::clients::client_model::interval;
-use crate::clients::grpc::{Connection, bounded, call_on_schedule, origin};
+use crate::clients::grpc::{Connection, Testbed, bounded, call_on_schedule, origin};
 use crate::drivers::world::net::{NEIGHBOUR, WorldNet};
 use crate::judge::availability::CallKind;
 use crate::judge::invariants::autopilot::{Ledger, Write};
@@ -57,6 +57,11 @@ async fn put_and_record(
             ended,
             response.err().unwrap_or(Code::Ok),
         );
+    }
+    // Without pings, a connection to an address that its machine has left outlasts the judge's patience.
+    let is_after_run = due >= Instant(0).after(context.knobs.run);
+    if is_after_run && response == Err(Code::DeadlineExceeded) && writer.net.keepalive().is_none() {
+        writer.login.lock().await.connection = None;
     }
     let Ok(header) = response else { return };
     let write = Write { key, revision: header.revision, began, ended };
@@ -115,8 +120,14 @@ impl KeyWriter {
 
     /// A connection, with a token if the members ask for one.
     async fn connect(&self, key: &Bytes) -> Option<(Connection, Option<AsciiMetadataValue>)> {
+        let (context, began) = (&self.net.context, self.net.context.now.get());
         let mut login = self.login.lock().await;
         if !login.connection.as_ref().is_some_and(Connection::is_open) {
+            // Its timeout would end the attempt, and then that of each put behind it: none would ever connect.
+            let waited = context.now.get().since(began);
+            if !waited.is_zero() && waited + context.knobs.tick > context.knobs.timeout {
+                return None;
+            }
             // A token is only good for the cluster that has issued it.
             login.token = None;
             login.connection = Connection::open(&self.net, self.host).await.ok();
