@@ -83,7 +83,7 @@ actions! {
     /// Let the process run only for the first duration of each period, as a CPU limit does.
     ThrottleCpu(these: Target, runs: Duration, period: Duration) =
         "throttle-cpu _ _ of _", on LEVELS | REAL;
-    /// End `throttle-cpu`.
+    /// End `throttle-cpu`. On the level `core`, the period in progress still runs out.
     UnthrottleCpu(these: Target) = "unthrottle-cpu _", on LEVELS | REAL;
     /// Kill the next leader, this long after its election.
     KillNextLeader(after: Duration) = "kill-next-leader _" | "strike _", on CORE | WORLD;

@@ -78,14 +78,13 @@ knobs! {
     /// Number of members, from the last initial one back, that have the lowest `--leader-priority`.
     "tie-breakers", tie_breakers: u64 as u64 = 0, in 0..=32, on EVERYWHERE;
     /// Whether membership changes that could cost the quorum are refused: 0 or 1.
-    "strict", strict: u64 as u64 = 1, on EVERYWHERE;
+    "strict", strict: u64 as u64 = 1, on LEVELS | PRIMITIVE | REAL;
     /// Number of clients that read and write. Each call goes to a random member.
     "clients", clients: u64 as u64 = 3, in 0..=10_000, on CORE | WORLD | TURMOIL | REAL;
     /// Whether each client and session knows only one member, as an API server under kubeadm does: 0 or 1.
     "one-endpoint", one_endpoint: u64 as u64 = 0, in 0..=1, on WORLD | TURMOIL | REAL;
     /// The share of calls served and the longest gap count from this time on.
-    "measure-from", measure_from: Duration as Duration = Duration::ZERO,
-        on LEVELS | PRIMITIVE | REAL;
+    "measure-from", measure_from: Duration as Duration = Duration::ZERO, on LEVELS | REAL;
     /// Number of clients that watch.
     "watchers", watchers: u64 as u64 = 1, in 0..=10_000, on CORE | WORLD | TURMOIL | REAL;
     /// Number of clients that keep a lease alive and watch all keys, spread over the members.
@@ -175,7 +174,7 @@ knobs! {
     /// Share of an archiver's steps at which another cluster with the same id writes to the archive's store.
     "stranger", stranger: u64 as PerMille = 0, on CORE;
     /// Share of cuts that refuse connections instead of dropping packets.
-    "refuse", refuse: u64 as PerMille = 0, on LEVELS | PRIMITIVE;
+    "refuse", refuse: u64 as PerMille = 0, on LEVELS;
     /// Share of inputs after which the driver takes further ones before it polls.
     "batch", batch: u64 as PerMille = 0, on CORE;
     /// Mean pause between two requests of any kind and shape; zero means that there are none.
@@ -201,7 +200,7 @@ knobs! {
     /// The history that periodic auto-compaction keeps; zero means that there is none.
     "retention", retention: Duration as Duration = Duration::ZERO, on EVERYWHERE;
     /// The time to live of clients' leases. Those above five minutes get lease checkpoints.
-    "lease-ttl", lease_ttl: Duration as Duration = secs(3), on EVERYWHERE;
+    "lease-ttl", lease_ttl: Duration as Duration = secs(3), on CORE | WORLD | TURMOIL | REAL;
     /// Share of starts in which a member has other flags.
     "flags", flags: u64 as PerMille = 0, on LEVELS | PRIMITIVE;
     /// Number of shards of each whole server.
