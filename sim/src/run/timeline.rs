@@ -20,6 +20,8 @@ pub struct Timeline {
     pub reached: BTreeMap<usize, usize>,
     /// The actions of the scenario, as they were executed.
     pub(crate) actions: Vec<(Instant, ResolvedAction)>,
+    /// What the members have logged, with the member of each line.
+    pub(crate) log_lines: Vec<(usize, String)>,
     /// The last state of each member.
     last: BTreeMap<usize, MemberState>,
 }

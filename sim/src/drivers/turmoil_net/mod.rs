@@ -12,7 +12,7 @@ use crate::language::Platform;
 use crate::language::{Action, Knobs, Scenario, Target};
 use crate::machine::faults::{Faults, ResolvedAction};
 use crate::machine::member::{self, name};
-use crate::run::Violation;
+use crate::run::{Coverage, Report, Timeline, Trace, Violation};
 use access::TurmoilAccess;
 use keel_core::Instant;
 use keel_core::planner::FileOptions;
@@ -43,25 +43,41 @@ pub fn supports(scenario: &Scenario) -> bool {
 /// The violated invariant.
 pub fn run(scenario: &Scenario) -> Result<(), Violation> {
     assert!(supports(scenario), "turmoil lacks a knob or an action of this scenario");
-    let (mut run, knobs) = (TurmoilRun::new(scenario), &scenario.knobs);
-    let load = run.start_load();
-    for (time, action) in &scenario.actions {
-        run.run_until(*time.min(&knobs.run))?;
-        run.perform(action);
+    TurmoilRun::new(scenario).play(scenario)
+}
+
+/// Runs a scenario, and tells what has happened. The figures are worse than those of any real network, so they only
+/// show whether a line has had its effect.
+pub(crate) fn run_with_timeline(scenario: &Scenario) -> (Report, Timeline) {
+    let mut run = TurmoilRun::new(scenario);
+    let violation = run.play(scenario).err();
+    let mut timeline = Timeline::default();
+    for at in 0..scenario.knobs.machines() {
+        for line in run.cluster.log(&name(at)).lines() {
+            run.trace.log_line(line);
+            timeline.log_lines.push((at, line.to_owned()));
+        }
     }
-    run.run_until(knobs.run)?;
-    while run.access.monitor.borrow().has_open_calls() {
-        run.run_until(run.sim.elapsed() + STEP)?;
-    }
-    run.end_faults();
-    let stores = run.recover(Rc::clone(&load));
-    load.check(run.access.history.take(), stores, !knobs.retention.is_zero())
+    let report = Report {
+        violation,
+        availability: run.access.monitor.borrow().availability(),
+        event_log: Vec::new(),
+        trace: run.trace.0,
+        simulated_time: run.sim.elapsed(),
+        events: timeline.log_lines.len() as u64,
+        reached_points: Coverage::default(),
+    };
+    (report, timeline)
 }
 
 struct TurmoilRun {
     sim: turmoil::Sim<'static>,
     cluster: Cluster,
     access: Rc<TurmoilAccess>,
+    /// The last member that has led.
+    last_leader: Option<usize>,
+    /// A digest of the clients' history.
+    trace: Trace,
 }
 
 impl TurmoilRun {
@@ -80,7 +96,25 @@ impl TurmoilRun {
             .sync_time(knobs.sync)
             .configure(|at, config| with_knobs(config, at, knobs))
             .add_to(&mut sim);
-        TurmoilRun { sim, cluster, access: Rc::new(TurmoilAccess::new(scenario)) }
+        let access = Rc::new(TurmoilAccess::new(scenario));
+        TurmoilRun { sim, cluster, access, last_leader: None, trace: Trace::default() }
+    }
+
+    fn play(&mut self, scenario: &Scenario) -> Result<(), Violation> {
+        let (load, knobs) = (self.start_load(), &scenario.knobs);
+        for (time, action) in &scenario.actions {
+            self.run_until(*time.min(&knobs.run))?;
+            self.perform(action);
+        }
+        self.run_until(knobs.run)?;
+        while self.access.monitor.borrow().has_open_calls() {
+            self.run_until(self.sim.elapsed() + STEP)?;
+        }
+        self.end_faults();
+        let stores = self.recover(Rc::clone(&load));
+        let history = self.access.history.take();
+        history.0.iter().for_each(|operation| self.trace.text(&format!("{operation:?}")));
+        load.check(history, stores, !knobs.retention.is_zero())
     }
 
     fn start_load(&mut self) -> Rc<BlackBoxLoad> {
@@ -96,16 +130,26 @@ impl TurmoilRun {
             self.sim.step().map_err(|error| Violation::new("assertion", error.to_string()))?;
             self.access.now.set(Instant(0).after(self.sim.elapsed()));
             self.access.violation.get().cloned().map_or(Ok(()), Err)?;
+            if let Some(leader) = self.leader().filter(|it| self.last_leader != Some(*it)) {
+                self.last_leader = Some(leader);
+                self.access.monitor.borrow_mut().on_election(self.access.now(), leader);
+            }
         }
         Ok(())
     }
 
+    fn leader(&self) -> Option<usize> {
+        let leader = self.cluster.leader()?;
+        (0..self.access.knobs.machines()).find(|at| name(*at) == leader)
+    }
+
     fn perform(&mut self, action: &Action) {
-        let (access, members) = (&self.access, self.access.knobs.machines());
-        let leader = (0..members).find(|at| self.cluster.leader() == Some(&name(*at)));
+        let (access, members, leader) = (&self.access, self.access.knobs.machines(), self.leader());
         let resolve = |target: Target| target.resolve(members, leader, |at| access.runs(at));
         let resolved = ResolvedAction::new(action, resolve);
-        access.monitor.borrow_mut().on_action(access.now(), &resolved);
+        // The record of faults is all that an action changes here.
+        let effect = access.monitor.borrow_mut().on_action(access.now(), &resolved);
+        access.monitor.borrow_mut().on_effect(access.now(), &resolved, effect);
         self.apply_faults();
     }
 

@@ -114,7 +114,10 @@ impl SharedArchive {
             Some(task) => match self.request(task, wrong, (date, before))? {
                 Response::Result(result) => archiver.planner.done(now, result),
                 Response::Page(objects) => archiver.planner.listed_page(now, objects),
-                Response::Created(size) => archiver.planner.created(now, size),
+                Response::Created(size) => {
+                    archiver.planner.created(now, size);
+                    self.film_compression(at, env);
+                }
             },
         }
         archiver.check_age(now, date)?;
@@ -129,6 +132,14 @@ impl SharedArchive {
             on_archive_event(at, event, env);
         }
         Ok(question)
+    }
+
+    /// Only the sizes of objects depend on it, so no event shows it.
+    fn film_compression(&self, at: usize, env: &mut Environment) {
+        let count = self.store.compressed.len();
+        if let Some(timeline) = env.timeline().filter(|_| count > 0) {
+            timeline.log_lines.push((at, format!("the archive has {count} compressed objects")));
+        }
     }
 
     /// Carries out a request, and checks what it claims and what it leaves. What is older than `before` may go.

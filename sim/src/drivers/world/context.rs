@@ -183,6 +183,14 @@ impl RunContext {
         self.event_log.borrow_mut().push(line);
     }
 
+    /// Adds lines of a server's log to the timeline, if one is recorded.
+    pub(super) fn film_log(&self, member: usize, text: &str) {
+        if self.has_timeline() {
+            let lines = text.lines().map(|line| (member, line.to_owned()));
+            self.recorded_timeline.borrow_mut().log_lines.extend(lines);
+        }
+    }
+
     /// An event that an action may await has happened to a member.
     pub(super) fn on_cue(&self, cue: Cue, member: usize) {
         self.monitor.borrow_mut().on_cue(cue, member);

@@ -265,10 +265,12 @@ impl Machine {
     }
 
     /// The server's log lines since the last call.
-    pub(super) fn lines(&self) -> String {
+    pub(super) fn lines(&self, context: &RunContext) -> String {
         let lines = self.lines.borrow();
         let bytes = std::mem::take(&mut *lines.lock().unwrap_or_else(PoisonError::into_inner));
-        String::from_utf8(bytes).expect("JSON is UTF-8")
+        let text = String::from_utf8(bytes).expect("JSON is UTF-8");
+        context.film_log(self.at, &text);
+        text
     }
 
     /// Runs the production server in one process.

@@ -16,7 +16,7 @@ impl World {
     pub(super) fn check_machines(&mut self) -> Result<(), Violation> {
         for at in 0..self.machines.len() {
             let machine = Rc::clone(&self.machines[at]);
-            for line in machine.lines().lines() {
+            for line in machine.lines(&self.context).lines() {
                 self.read(&machine, line)?;
             }
             self.applied(&machine)?;

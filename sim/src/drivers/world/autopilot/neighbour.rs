@@ -139,7 +139,7 @@ impl Fleet<'_> {
     pub(super) fn observe_neighbour(&mut self) -> Result<(), Violation> {
         let Some(neighbour) = &mut self.neighbour else { return Ok(()) };
         let (context, machine) = (&self.world.context, Rc::clone(&neighbour.machine));
-        for activity in machine.lines().lines().filter_map(activity) {
+        for activity in machine.lines(context).lines().filter_map(activity) {
             context.log_event(&format!("{NEIGHBOUR}: {activity}"));
         }
         let view = machine.handle.borrow().as_ref().map(Handle::latest);
@@ -201,6 +201,7 @@ fn activity(log_line: &str) -> Option<String> {
 async fn answer_gone(net: WorldNet) {
     let mut port = net.listen(([0, 0, 0, 0], PEERS).into()).await.expect("the port is free");
     while let Ok((mut wire, _)) = port.accept().await {
+        net.context.film_log(net.context.neighbour_host(), "answers a call with 410 Gone");
         tokio::task::spawn_local(async move {
             wire.read_buf(&mut Vec::with_capacity(4096)).await?;
             wire.write_all(b"HTTP/1.1 410 Gone\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")

@@ -15,7 +15,7 @@ impl Fleet<'_> {
     pub(super) fn observe(&mut self) -> Result<(), Violation> {
         for at in 0..self.declared.len() {
             let machine = self.machine(at);
-            machine.lines().lines().for_each(|line| self.read(&machine, line));
+            machine.lines(&self.world.context).lines().for_each(|line| self.read(&machine, line));
             self.follow(&machine)?;
             self.world.film(&machine);
             self.world.check_power(&machine);

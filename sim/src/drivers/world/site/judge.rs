@@ -58,7 +58,7 @@ impl Site<'_> {
 
     fn read_log(&self, machine: &Machine) {
         for line in machine
-            .lines()
+            .lines(&self.world.context)
             .lines()
             .filter(|it| it.contains("\"activity\"") || it.contains("this member"))
         {
