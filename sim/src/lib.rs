@@ -51,4 +51,4 @@ pub use page::recording;
 pub use run::{Availability, Report, Violation, history};
 pub use search::decoders;
 #[doc(hidden)]
-pub use search::known_failures;
+pub use search::{effects, known_failures};

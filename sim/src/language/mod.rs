@@ -19,6 +19,7 @@ pub use knobs::Knobs;
 pub(crate) use parse::RELEASED_DEFAULTS;
 pub use parse::{ScenarioError, mutant_named};
 pub use platform::{Level, Platform};
+pub(crate) use reference::abilities;
 pub use reference::reference;
 pub use value::{Hosts, Rights, Share, Size, Span, Target};
 

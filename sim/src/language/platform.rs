@@ -41,7 +41,7 @@ pub(super) const SIMULATED: Drivers = LEVELS | PRIMITIVE | TURMOIL;
 pub(super) const EVERYWHERE: Drivers = SIMULATED | REAL;
 
 /// Each driver with its name in the reference, and in a sentence.
-const DRIVERS: [(Drivers, &str, &str); 6] = [
+pub(super) const DRIVERS: [(Drivers, &str, &str); 6] = [
     (CORE, "core", "the level core"),
     (WORLD, "world", "the level world"),
     (AUTOPILOT, "autopilot", "the level autopilot without `primitive 1`"),

@@ -3,7 +3,7 @@
 use super::KNOBS;
 use super::action::{ACTIONS, CHANGEABLE_KNOBS};
 use super::expectation::{EXPECTATIONS, MEASURING};
-use super::platform::{Drivers, EVERYWHERE, REAL, names};
+use super::platform::{DRIVERS, Drivers, EVERYWHERE, REAL, names};
 use crate::language::CoveragePoint;
 
 /// All actions, expectations and knobs, as Markdown.
@@ -21,6 +21,15 @@ pub fn reference() -> String {
         simulated_knobs = knobs(false).join("\n"),
         points = code_list(CoveragePoint::ALL),
     )
+}
+
+/// Each cell of the tables: the first spelling of an action or the name of a knob, and a driver that can do it.
+pub(crate) fn abilities() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let actions = ACTIONS.iter().map(|action| (action.spellings[0], action.drivers));
+    let knobs = KNOBS.iter().map(|knob| (knob.names[0], knob.drivers));
+    actions.chain(knobs).flat_map(|(line, drivers)| {
+        DRIVERS.iter().filter(move |(bit, ..)| drivers & bit != 0).map(move |it| (line, it.1))
+    })
 }
 
 fn actions() -> Vec<String> {

@@ -1,6 +1,8 @@
-//! The search for faults: scenarios from seeds and their guards, shrinking, mutants, and the decoders to fuzz.
+//! The search for faults: scenarios from seeds and their guards, shrinking, mutants, the decoders to fuzz, and the
+//! tests of the simulator's own lines.
 
 pub mod decoders;
+pub mod effects;
 pub(crate) mod explore;
 mod guards;
 pub mod known_failures;

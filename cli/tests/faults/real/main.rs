@@ -1,5 +1,6 @@
 //! `keel-sim real` and `keel-sim exec`, as a user without privileges runs them.
 
+mod effects;
 mod exec;
 mod faults;
 mod sandbox;

@@ -35,6 +35,15 @@ impl Sandbox {
         self
     }
 
+    /// Adds a program with this text.
+    pub(crate) fn with_script(self, name: &str, text: &str) -> Sandbox {
+        let (source, program) = (self.path("script.txt"), self.path(name));
+        files::write(&source, text);
+        // Another process writes the program, for the same reason as in `install`.
+        Tool::new("install").ok(&[source, program]);
+        self
+    }
+
     fn install(&self, program: &Path, name: &str) {
         if fs::hard_link(program, self.path(name)).is_err() {
             // If this process wrote the copy, another test's child could inherit it open: ETXTBSY.
