@@ -16,12 +16,9 @@ pub(crate) fn is_transient(code: Code) -> bool {
 /// Successful operations that each client must have in the quiescent phase.
 pub(crate) const QUIET_SUCCESSES: u64 = 3;
 
-/// The resolution of tokio's timers.
-const THINK_MIN: Duration = Duration::from_millis(1);
-
 /// The time from one call of a client to its next. It varies, so that calls meet ticks and each other in any phase.
 pub(crate) fn interval(knobs: &Knobs, random: &mut Random) -> Duration {
-    let think = knobs.think.max(THINK_MIN);
+    let think = knobs.call_interval();
     think / 2 + think * u32::try_from(random.below(1024)).expect("it is small") / 1024
 }
 

@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 use thiserror::Error;
 
-/// A plan of a run, which is always a miniature. Its successor is [`Scenario`].
+/// A plan of a run, which is always a miniature, and may lose writes with the autopilot. Its successor is [`Scenario`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// The purpose: the comment lines at the top, without the `#`.
@@ -62,7 +62,10 @@ impl Plan {
 
     /// The plan that equals a scenario, if there is one.
     pub(super) fn exactly(scenario: &Scenario) -> Option<Plan> {
-        Some(Plan::of(scenario.clone())).filter(|plan| Scenario::from(plan) == *scenario)
+        let plan = Plan::of(scenario.clone());
+        let mut same = Scenario::from(&plan);
+        same.knobs.may_lose_writes = scenario.knobs.may_lose_writes;
+        (same == *scenario).then_some(plan)
     }
 
     /// As much of a scenario as a plan can hold.
@@ -79,7 +82,9 @@ impl From<&Plan> for Scenario {
     fn from(plan: &Plan) -> Scenario {
         let Plan { why, level, knobs, actions, reach, guards, expect } = plan.clone();
         let actions = actions.into_iter().map(|(at, action)| (at, action.into())).collect();
-        let empty = Scenario::without_actions(language::Knobs::from(&knobs));
+        let may_lose_writes = u64::from(level == Level::Autopilot);
+        let empty =
+            Scenario::without_actions(language::Knobs { may_lose_writes, ..(&knobs).into() });
         Scenario { why, level, actions, reach, guards: guards.map(Into::into), expect, ..empty }
     }
 }

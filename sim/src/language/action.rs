@@ -152,7 +152,7 @@ actions! {
     CorruptStateFiles(these: Target) = "corrupt-state-files _", on WORLD;
     /// Flip a bit in the next full chunk of keys that the member stores, also in the page cache.
     CorruptChunk(these: Target) = "corrupt-chunk _", on WORLD;
-    /// Kill the process and empty its disk.
+    /// Kill the process and empty its disk. On the level `core`, nothing repairs it.
     WipeDisk(these: Target) = "wipe-disk _" | "forget _", on LEVELS | PRIMITIVE | REAL;
     /// Copy the disk, for `revert-disk`.
     CopyDisk(these: Target) = "copy-disk _" | "keep _", on LEVELS | PRIMITIVE;
@@ -300,8 +300,35 @@ impl Action {
         verb(self.spellings()[0])
     }
 
+    /// Whether it names a set where only one member has a meaning.
+    fn names_too_many(&self) -> bool {
+        use Action as A;
+        let is_set = |target: &Target| matches!(target, Target::All | Target::Others);
+        match self {
+            A::MoveLeader(one)
+            | A::Add(one)
+            | A::AddLearner(one)
+            | A::Promote(one)
+            | A::Remove(one)
+            | A::RevertDiskAtRest(one)
+            | A::StartClone(one)
+            | A::StartStaleClone(one)
+            | A::StartTwin(one)
+            | A::ReuseAddress(one)
+            | A::RedirectDns(_, one)
+            | A::NameHost(_, one)
+            | A::CloneDisk(one, _) => is_set(one),
+            A::SwapAddresses(one, other) => is_set(one) || is_set(other),
+            _ => false,
+        }
+    }
+
     fn checked(self) -> Result<Action, String> {
         match &self {
+            _ if self.names_too_many() => Err(format!(
+                "`{}` takes one member here: name `leader`, `follower` or one such as n2",
+                self.verb()
+            )),
             Action::SlowLinks(_, 0)
             | Action::PowerOffAt(_, 0)
             | Action::Resize(0)

@@ -9,6 +9,10 @@ use keel_core::limits::{LEADER_PRIORITY_DEFAULT, LEADER_PRIORITY_MAX, SEGMENT_BY
 use std::fmt;
 use std::time::Duration;
 
+/// The resolution of tokio's timers.
+const THINK_MIN: Duration = Duration::from_millis(1);
+const CALLS_MAX: u128 = 5_000_000;
+
 /// How one knob is written.
 pub(crate) struct KnobSyntax {
     /// Its name, and aliases.
@@ -85,7 +89,7 @@ knobs! {
     "one-endpoint", one_endpoint: u64 as u64 = 0, in 0..=1, on WORLD | TURMOIL | REAL;
     /// The share of calls served and the longest gap count from this time on.
     "measure-from", measure_from: Duration as Duration = Duration::ZERO, on LEVELS | REAL;
-    /// Number of clients that watch.
+    /// Number of clients that watch. With any, members send progress notifications every 500 ms.
     "watchers", watchers: u64 as u64 = 1, in 0..=10_000, on CORE | WORLD | TURMOIL | REAL;
     /// Number of clients that keep a lease alive and watch all keys, spread over the members.
     "sessions", sessions: u64 as u64 = 0, in 0..=10_000, on WORLD | TURMOIL | REAL;
@@ -160,6 +164,9 @@ knobs! {
     "named", named: u64 as u64 = 1, in 0..=1, on AUTOPILOT | PRIMITIVE;
     /// Whether the operator takes only primitive steps on machines: 0 or 1.
     "primitive", primitive: u64 as u64 = 0, in 0..=1, on AUTOPILOT | PRIMITIVE;
+    /// Whether the run may lose the acknowledged writes that no disk or backup has kept, as a recovery or a restore
+    /// does: 0 or 1. With `primitive 1`, the operator may also break the checker's assumptions.
+    "may-lose-writes", may_lose_writes: u64 as u64 = 0, in 0..=1, on AUTOPILOT | PRIMITIVE;
     /// Whether the members are given root's password, and so must enable authentication: 0 or 1.
     "auth", auth: u64 as u64 = 0, in 0..=1, on AUTOPILOT;
     /// Share of requests to the archive's store that fail; half of them have an effect.
@@ -267,6 +274,23 @@ impl Knobs {
     /// The seed of the network's randomness.
     pub(crate) fn network_seed(&self) -> u64 {
         self.seed ^ self.network.rotate_left(32)
+    }
+
+    /// The mean time between two calls of a client.
+    pub(crate) fn call_interval(&self) -> Duration {
+        self.think.max(THINK_MIN)
+    }
+
+    /// Refuses a load whose history would not fit into memory.
+    pub(crate) fn check_load(&self) -> Result<(), String> {
+        let calls =
+            u128::from(self.clients) * self.run.as_micros() / self.call_interval().as_micros();
+        if calls <= CALLS_MAX {
+            return Ok(());
+        }
+        Err(format!(
+            "{calls} calls are due, and a run has at most {CALLS_MAX}: lower `clients` or `run`, or raise `think`"
+        ))
     }
 
     pub(crate) fn election_timeout(&self) -> Duration {

@@ -2,7 +2,7 @@
 
 use super::expectation::MEASURING;
 use super::knobs::KnobSyntax;
-use super::platform::{Drivers, check_support};
+use super::platform::{Drivers, REAL, check_support};
 use super::value::{Value, unknown};
 use super::{
     Action, Expect, KNOBS, Knobs, Level, Objective, Platform, Scenario, ScenarioFile, Span, Target,
@@ -188,6 +188,20 @@ impl Scenario {
         self.check_driver(statement, driver)?;
         match statement {
             Statement::Action(at, action) => self.check_action(*at, action),
+            // On real processes, a program may replace the load.
+            Statement::Knob(knob)
+                if ["clients", "think", "run"].contains(&knob.names[0]) && driver != REAL =>
+            {
+                self.knobs.check_load()
+            }
+            Statement::Knob(knob)
+                if knob.names[0] == "measure-from" && self.knobs.measure_from >= self.knobs.run =>
+            {
+                Err(format!(
+                    "the run ends at {}, so nothing would be measured",
+                    Span(self.knobs.run)
+                ))
+            }
             Statement::Objective(objective)
                 if objective.needs_sessions() && self.knobs.sessions == 0 =>
             {

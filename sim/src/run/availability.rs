@@ -15,6 +15,8 @@ pub struct Availability {
     /// The longest time from an attempt to write until any write was acknowledged. Only writes that need room count,
     /// since a full store still takes the others.
     pub longest_gap: Duration,
+    /// When a violation has ended the run, if that was before its last call was due.
+    pub cut_short: Option<Duration>,
     /// The leaders that were elected after the first.
     pub elections: u64,
     /// The clients that kept a lease alive and watched.
@@ -42,6 +44,9 @@ impl fmt::Display for Availability {
         let Availability { calls, elections, leases_lost, silent_watches, .. } = self;
         let (share, gap) = (self.share_served(), self.longest_gap.as_secs_f64());
         write!(f, "served {share} of {calls} calls, longest gap {gap:.3}s, elections {elections}")?;
+        if let Some(at) = self.cut_short {
+            write!(f, ", ended at {:.1}s", at.as_secs_f64())?;
+        }
         if self.sessions > 0 {
             write!(f, ", leases lost {leases_lost}, silent watches {silent_watches}")?;
         }

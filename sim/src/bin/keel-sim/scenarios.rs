@@ -38,7 +38,11 @@ pub(crate) fn run(paths: &[PathBuf], overrides: &Overrides) -> Result<bool, Stri
                 outln!("FAILED  {}: {why}", path.display());
             }
         }
-        outln!("        {}", report.availability);
+        match file.scenario.level {
+            Level::World => outln!("        {}", report.availability),
+            Level::Core => outln!("        {}, on the bare cores", report.availability),
+            Level::Autopilot => outln!("        {}, with the autopilot", report.availability),
+        }
         report.availability.missed_action_lines.iter().for_each(|line| outln!("        {line}"));
     }
     Ok(all_pass)

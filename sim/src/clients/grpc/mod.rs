@@ -45,7 +45,14 @@ pub(crate) trait Testbed: Clone + 'static {
     /// Those that the client or session with this number knows.
     fn endpoints_of(&self, client: usize) -> Vec<usize> {
         let all = self.endpoints();
-        if self.knobs().one_endpoint > 0 { vec![all[client % all.len()]] } else { all }
+        match (self.knobs().one_endpoint, self.is_quiescent()) {
+            (0, _) => all,
+            (_, false) => {
+                vec![client % usize::try_from(self.knobs().members).expect("clusters are small")]
+            }
+            // Nobody owes service at a member that is gone for good.
+            (_, true) => vec![all[client % all.len()]],
+        }
     }
 
     fn endpoint_after(&self, client: usize, member: usize) -> usize {

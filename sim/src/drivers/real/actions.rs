@@ -1,6 +1,7 @@
 //! Carries out a scenario's actions at their times.
 
 use super::cluster::RealCluster;
+use super::member::Seat;
 use super::operator;
 use crate::clients::black_box::POLL_INTERVAL;
 use crate::judge::availability::effects::{Cue, Effect, NO_LEADER};
@@ -89,6 +90,11 @@ fn carry_out(
         }
         Action::MoveLeader(_) if cluster.leader() == Some(this) => Effect::UNCHANGED,
         Action::MoveLeader(_) => request(Cue::Election, this),
+        Action::Add(_) | Action::AddLearner(_) if member(this).seat != Seat::Spare => {
+            Effect::UNCHANGED
+        }
+        Action::Promote(_) if member(this).seat == Seat::Voter => Effect::UNCHANGED,
+        Action::Remove(_) if !member(this).is_listed() => Effect::UNCHANGED,
         Action::Add(_) => request(Cue::Change(MembershipChange::Add), this),
         Action::AddLearner(_) => request(Cue::Change(MembershipChange::AddLearner), this),
         Action::Promote(_) => request(Cue::Change(MembershipChange::Promote), this),

@@ -29,7 +29,7 @@ pub(super) async fn measure(
     cluster.log(&violation.as_ref().map_or(String::from("ok"), |it| format!("broken {it}")));
     Ok(RealReport {
         violation,
-        availability: cluster.monitor.borrow().availability(),
+        availability: cluster.monitor.borrow().availability(cluster.now()),
         exits: cluster.exits.get(),
         peak_memory: cluster.peak_memory.get(),
         peak_disk: cluster.peak_disk.get(),

@@ -85,6 +85,7 @@ impl RealRun {
     ///
     /// If the cluster does not start, or a fault cannot be injected.
     pub async fn measure(&self, client: Option<&GoClient>) -> io::Result<RealReport> {
+        self.scenario.knobs.check_load().map_err(io::Error::other)?;
         self.with_cluster(async |cluster| load::measure(cluster, client).await).await
     }
 

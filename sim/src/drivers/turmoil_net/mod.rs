@@ -2,7 +2,8 @@
 //! that others wrote.
 //!
 //! The clients' histories and the recovery are checked. Availability is not: turmoil never resends a lost packet, so
-//! a connection stays dead after a partition until a timeout ends it.
+//! a connection stays dead after a partition until a timeout ends it. turmoil has one way to end a host, so `kill` and
+//! `power-off` both close its connections and lose what it has not synced.
 
 mod access;
 
@@ -60,7 +61,7 @@ pub(crate) fn run_with_timeline(scenario: &Scenario) -> (Report, Timeline) {
     }
     let report = Report {
         violation,
-        availability: run.access.monitor.borrow().availability(),
+        availability: run.access.monitor.borrow().availability(run.access.now()),
         event_log: Vec::new(),
         trace: run.trace.0,
         simulated_time: run.sim.elapsed(),

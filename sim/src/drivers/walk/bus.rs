@@ -325,6 +325,12 @@ impl Bus {
         }
     }
 
+    /// When the last message arrives that waits on a narrow link. Its time was set when it was sent, so a link that
+    /// is healed still delivers its backlog slowly.
+    pub(super) fn end_of_backlog(&self) -> Instant {
+        self.queues.values().map(|link| link.arrived).max().unwrap_or_default()
+    }
+
     /// Whether a link is cut, also by a fault that has waited for a leader.
     pub(super) fn has_cuts(&self) -> bool {
         !self.cuts.is_empty()

@@ -210,7 +210,7 @@ impl Environment {
         self.log_event(&ending);
         Report {
             violation: broken,
-            availability: self.monitor.availability(),
+            availability: self.monitor.availability(self.now),
             event_log: std::mem::take(&mut self.event_log),
             trace: self.trace.0,
             simulated_time: self.now.since(Instant(0)),

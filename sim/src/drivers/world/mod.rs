@@ -353,7 +353,7 @@ impl World {
         let (story, trace, events, places) = self.context.summary();
         Report {
             violation: broken,
-            availability: self.context.monitor.borrow().availability(),
+            availability: self.context.monitor.borrow().availability(self.context.now.get()),
             event_log: story,
             trace,
             simulated_time: lasted,

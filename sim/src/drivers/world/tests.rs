@@ -14,7 +14,7 @@ type Edge = (Option<Transition>, Transition);
 type Meddle = fn(&Machine, Transition);
 
 const WORLD: &str = "miniature 1\nclients 1\nwatchers 0";
-const AUTOPILOT: &str = "level autopilot\nminiature 1";
+const AUTOPILOT: &str = "level autopilot\nminiature 1\nmay-lose-writes 1";
 
 /// The level, the seconds of the run, and its other lines. All members are started again at its end.
 const STORIES: [(&str, u64, &str, Meddle); 9] = [

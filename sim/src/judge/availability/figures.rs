@@ -3,22 +3,27 @@
 use super::{CallKind, CallRecord, Monitor};
 use crate::run::Availability;
 use keel_core::Instant;
+use std::ops::Range;
 use std::time::Duration;
 use tonic::Code;
 
 impl Monitor {
-    pub(crate) fn availability(&self) -> Availability {
+    /// The figures of a run that has ended at this time, which is early after a violation.
+    pub(crate) fn availability(&self, now: Instant) -> Availability {
         // The first election is no outage.
         let first_write = self.writes().filter(|it| it.code == Code::Ok).map(|it| it.ended).min();
-        let first_fault = self.phases.get(1).map(|phase| phase.from);
-        let from = first_write.into_iter().chain(first_fault).min().unwrap_or_default();
+        let from = first_write.into_iter().chain(self.first_fault).min().unwrap_or_default();
         let from = from.max(Instant(0).after(self.knobs.measure_from));
-        let calls = || self.calls.iter().filter(|call| call.begun >= from);
+        let cut_short = (now < self.end()).then_some(now);
+        let ended = || self.calls.iter().filter(|call| cut_short.is_none_or(|at| call.ended <= at));
+        let calls = || ended().filter(|call| call.begun >= from);
+        let writes = ended().filter(|call| call.kind == CallKind::Write && call.ended > from);
         let missed_action_lines: Vec<String> = self.effects.lines().collect();
         Availability {
             calls: calls().count() as u64,
             served: calls().filter(|call| call.is_served()).count() as u64,
-            longest_gap: self.longest_gap(from),
+            longest_gap: longest_gap(writes.collect(), from..now.min(self.end())),
+            cut_short: cut_short.map(|at| at.since(Instant(0))),
             elections: self.leaders.len().saturating_sub(1) as u64,
             sessions: self.knobs.sessions,
             leases_lost: self.lost_leases.len() as u64,
@@ -31,20 +36,18 @@ impl Monitor {
     pub(super) fn writes(&self) -> impl Iterator<Item = &CallRecord> {
         self.calls.iter().filter(|call| call.kind == CallKind::Write)
     }
+}
 
-    /// Time in which nobody tried to write is no gap.
-    fn longest_gap(&self, from: Instant) -> Duration {
-        let mut writes: Vec<&CallRecord> = self.writes().filter(|it| it.ended > from).collect();
-        writes.sort_by_key(|write| write.ended);
-        let (mut longest, mut acknowledged) = (Duration::ZERO, from);
-        let is_acknowledged = |write: &&CallRecord| write.code == Code::Ok;
-        for stretch in writes.split_inclusive(is_acknowledged) {
-            let tried = stretch.iter().map(|write| write.begun).min().unwrap_or(from);
-            let served = stretch.last().copied().filter(is_acknowledged);
-            let until = served.map_or(self.end(), |write| write.ended.min(self.end()));
-            longest = longest.max(until.since(tried.max(acknowledged)));
-            acknowledged = until;
-        }
-        longest
+/// Time in which nobody tried to write is no gap. A gap lasts beyond the run if its writes wait that long.
+fn longest_gap(mut writes: Vec<&CallRecord>, run: Range<Instant>) -> Duration {
+    writes.sort_by_key(|write| write.ended);
+    let (mut longest, mut acknowledged) = (Duration::ZERO, run.start);
+    for stretch in writes.split_inclusive(|write| write.code == Code::Ok) {
+        let tried = stretch.iter().map(|write| write.begun).min().unwrap_or(run.start);
+        let last = stretch[stretch.len() - 1];
+        let until = if last.code == Code::Ok { last.ended } else { last.ended.max(run.end) };
+        longest = longest.max(until.since(tried.max(acknowledged)));
+        acknowledged = until;
     }
+    longest
 }

@@ -98,9 +98,9 @@ impl HealthLimits<'_> {
 
     /// The memory budget holds the writes that wait for a sync or a checkpoint.
     fn has_memory_for_slow_disks(&self) -> bool {
-        let Knobs { memory, clients, value_size, think, timeout, .. } = *self.knobs;
-        let open_calls =
-            u128::from(clients) * timeout.as_micros().div_ceil(think.as_micros().max(1));
+        let Knobs { memory, clients, value_size, timeout, .. } = *self.knobs;
+        let open_calls = u128::from(clients)
+            * timeout.as_micros().div_ceil(self.knobs.call_interval().as_micros());
         memory == 0 || u128::from(memory) >= 16 * open_calls * u128::from(value_size + 256)
     }
 

@@ -15,7 +15,7 @@ mod limits;
 mod outage;
 mod sick_member;
 
-use crate::language::{Knobs, Level, Objective, Scenario};
+use crate::language::{Action, Knobs, Level, Objective, Scenario};
 use crate::machine::faults::{Faults, ResolvedAction};
 use crate::run::Violation;
 use crate::run::history::Call;
@@ -96,6 +96,8 @@ pub(crate) struct Monitor {
     objectives: Vec<Objective>,
     faults: Faults,
     phases: Vec<FaultPhase>,
+    /// When the first action other than a start has changed the cluster.
+    first_fault: Option<Instant>,
     effects: Effects,
     /// The calls that were due during the run.
     calls: Vec<CallRecord>,
@@ -121,6 +123,7 @@ impl Monitor {
                 faults: (!bootstraps).then(|| faults.clone()),
             }],
             faults,
+            first_fault: None,
             effects: Effects::default(),
             calls: Vec::new(),
             open_calls: 0,
@@ -145,7 +148,11 @@ impl Monitor {
             let faults = is_described.then(|| self.faults.clone());
             self.phases.push(FaultPhase { from: now, faults });
         }
-        Effect::of_change(former != self.faults)
+        let has_changed = former != self.faults;
+        if (has_changed || !is_described) && !matches!(action.action, Action::Start(_)) {
+            self.first_fault.get_or_insert(now);
+        }
+        Effect::of_change(has_changed)
     }
 
     /// A driver has carried out an action of the scenario.
@@ -229,7 +236,7 @@ impl Monitor {
         if let Some(line) = self.effects.first_miss().filter(|_| !self.objectives.is_empty()) {
             return Err(Violation::new("scenario", line));
         }
-        let seen = self.availability();
+        let seen = self.availability(self.end());
         match self.objectives.iter().find(|objective| !objective.is_met(&seen)) {
             Some(missed) => Err(Violation::new(missed.name(), format!("expected {missed}"))),
             None => Ok(()),

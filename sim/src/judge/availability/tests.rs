@@ -1,9 +1,11 @@
 //! Made-up runs: which of them are outages, and which figures they have.
 
 use super::*;
-use crate::language::{Action, Share};
+use crate::language::Share;
 use crate::machine::membership::MembershipChange;
 use std::time::Duration;
+
+const END: Instant = Instant(60_000_000_000);
 
 /// Whether the call to a member in a second is served.
 type Serves = fn(usize, u64) -> bool;
@@ -103,7 +105,7 @@ fn an_outage_is_a_long_gap_or_a_trickle() {
 #[test]
 fn figures_leave_out_the_first_election_and_are_checked() {
     let serves: Serves = |_, second| second >= 9 && !(20..25).contains(&second);
-    let seen = monitor("", serves).availability();
+    let seen = monitor("", serves).availability(END);
     assert_eq!((seen.calls, seen.share_served()), (150, Share(900)));
     assert_eq!(seen.longest_gap, Duration::from_millis(5100));
     for (text, expected) in [
@@ -117,7 +119,7 @@ fn figures_leave_out_the_first_election_and_are_checked() {
     ] {
         assert_eq!(violated(text, serves), expected, "{text}");
     }
-    assert_eq!(monitor("", |_, _| false).availability().longest_gap, Duration::from_secs(60));
+    assert_eq!(monitor("", |_, _| false).availability(END).longest_gap, Duration::from_secs(60));
 }
 
 #[test]
@@ -137,7 +139,21 @@ fn a_call_counts_from_when_it_is_due_and_only_a_write_that_needs_room_ends_a_gap
         monitor.end_call(open, None, at(second), code);
     }
     let _never_ended = monitor.begin_call(CallKind::Read, at(19));
-    let seen = monitor.availability();
+    let seen = monitor.availability(END);
     assert_eq!((seen.served, seen.calls, seen.longest_gap.as_secs()), (4, 6, 7));
     assert!(monitor.has_open_calls());
+    let early = monitor.availability(at(6));
+    assert_eq!(
+        (early.calls, early.longest_gap.as_secs(), early.cut_short),
+        (4, 5, Some(Duration::from_secs(6)))
+    );
+}
+
+#[test]
+fn an_outage_before_the_first_write_counts_on_every_level() {
+    for level in ["level world", "level autopilot; at 0s start all; at 0s start-neighbour"] {
+        let seen = monitor(&format!("{level}; at 6s kill all"), |_, second| second >= 33)
+            .availability(END);
+        assert_eq!(seen.share_served(), Share(500), "{level}");
+    }
 }

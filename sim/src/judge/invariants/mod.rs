@@ -14,6 +14,7 @@ pub mod event_rate;
 pub mod lease;
 pub mod linear;
 pub mod logs;
+pub(crate) mod losses;
 pub mod memory;
 pub mod once;
 pub mod permits;

@@ -13,6 +13,9 @@ use std::time::Duration;
 /// stands.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How many reads of a key may overlap in the search, and how many writes that nobody has read.
+const CONCURRENT_MAX: usize = 4;
+
 #[derive(Clone, Debug)]
 struct Register;
 
@@ -27,6 +30,18 @@ enum RegisterOp {
     MaySwap(Option<String>, String),
     Read(Option<String>),
     Impossible,
+}
+
+impl RegisterOp {
+    /// The value that it has read, or must have found in order to succeed.
+    fn needs(&self) -> Option<&String> {
+        match self {
+            RegisterOp::Read(value)
+            | RegisterOp::Swap(value, _)
+            | RegisterOp::MaySwap(value, _) => value.as_ref(),
+            RegisterOp::Write(_) | RegisterOp::MayDelete | RegisterOp::Impossible => None,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -83,19 +98,9 @@ impl Model for Register {
 ///
 /// If there is none for a key.
 pub fn check(history: &History) -> Result<(), Violation> {
-    let found: BTreeSet<&str> = history.0.iter().filter_map(found).collect();
     let mut keys: BTreeMap<&str, Vec<Operation<Register>>> = BTreeMap::new();
     for operation in &history.0 {
         let answer = operation.successful_outcome();
-        // An operation without a response may have happened at any later time. A write whose value
-        // was never read explains nothing and is skipped; a deletion may always explain something.
-        let explains = operation.call.writes().is_none_or(|value| {
-            let both = matches!(operation.call, Call::PutBoth { .. });
-            found.contains(value) || both && found.contains(second_value(value).as_str())
-        });
-        if answer.is_none() && !explains {
-            continue;
-        }
         for (key, act) in register_ops(&operation.call, answer.map(|(_, outcome)| outcome)) {
             let ended = match answer {
                 Some((ended, _)) => nanos(ended.0),
@@ -107,7 +112,7 @@ pub fn check(history: &History) -> Result<(), Violation> {
         }
     }
     for (key, operations) in keys {
-        let operations = without_implied(operations, &found);
+        let operations = thinned(operations);
         let result =
             porcupine_rs::check_operations_timeout::<Register>(&operations, SEARCH_TIMEOUT);
         if result == CheckResult::Illegal {
@@ -119,28 +124,43 @@ pub fn check(history: &History) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Leaves out each operation that fits any order of the others, because it can stand next to one that began later and
-/// ended earlier: a read next to one of the same value, and a write that nobody has read right before any write. An
-/// outage ends with hundreds of those at once, whose subsets no search would get through.
-fn without_implied(
-    mut operations: Vec<Operation<Register>>,
-    found: &BTreeSet<&str>,
-) -> Vec<Operation<Register>> {
-    operations.sort_by_key(|it| (Reverse(it.call_time), it.return_time));
-    let (mut write_ended, mut read_ended) = (i64::MAX, BTreeMap::new());
-    operations.retain(|operation| {
-        let (first_end, is_needed) = match &operation.op {
-            RegisterOp::Write(value) => {
-                (&mut write_ended, value.as_deref().is_none_or(|it| found.contains(it)))
-            }
-            RegisterOp::Read(seen) => (read_ended.entry(seen.clone()).or_insert(i64::MAX), false),
-            _ => return true,
-        };
-        let is_innermost = operation.return_time < *first_end;
-        *first_end = operation.return_time.min(*first_end);
-        is_needed || is_innermost
+/// An outage ends with hundreds of calls at once, whose orders no search would get through. So only a few concurrent
+/// reads stay, and a few of the writes whose values nobody has needed. A valid order stays valid without the others.
+fn thinned(mut operations: Vec<Operation<Register>>) -> Vec<Operation<Register>> {
+    operations.sort_by_key(|it| (it.return_time, Reverse(it.call_time)));
+    let mut reads = Concurrency::default();
+    operations.retain(|it| !matches!(it.op, RegisterOp::Read(_)) || reads.admits(it));
+    let needed: BTreeSet<String> =
+        operations.iter().filter_map(|it| it.op.needs().cloned()).collect();
+    let mut writes = Concurrency::default();
+    operations.retain_mut(|it| match &it.op {
+        RegisterOp::Write(Some(value)) if !needed.contains(value) => writes.admits(it),
+        RegisterOp::MaySwap(_, value) => needed.contains(value),
+        RegisterOp::Write(None) if !writes.admits(it) => {
+            // A deletion may always explain something.
+            (it.op, it.return_time) = (RegisterOp::MayDelete, it.call_time);
+            true
+        }
+        _ => true,
     });
     operations
+}
+
+/// When the last operations of a kind have ended, the newest first.
+#[derive(Default)]
+struct Concurrency([Option<i64>; CONCURRENT_MAX]);
+
+impl Concurrency {
+    /// Takes operations in the order of their ends. One without a response proves nothing.
+    fn admits(&mut self, operation: &Operation<Register>) -> bool {
+        let has_room = self.0[CONCURRENT_MAX - 1].is_none_or(|ended| ended < operation.call_time);
+        let is_admitted = has_room && operation.return_time < i64::MAX;
+        if is_admitted {
+            self.0.rotate_right(1);
+            self.0[0] = Some(operation.return_time);
+        }
+        is_admitted
+    }
 }
 
 /// The register operations of a request, as its response describes them or as they may have
@@ -186,17 +206,6 @@ fn open(begun: u64, op: RegisterOp) -> Operation<Register> {
 
 fn nanos(at: u64) -> i64 {
     i64::try_from(at).expect("runs are shorter than 2^63 ns")
-}
-
-/// The value that an operation read, or must have found in order to succeed.
-fn found(operation: &crate::run::history::Operation) -> Option<&str> {
-    match (&operation.end, &operation.call) {
-        (Some((_, Outcome::Read { found, .. })), _) => {
-            found.as_ref().map(|(value, _)| value.as_str())
-        }
-        (_, Call::CompareAndSwap { from, .. }) => from.as_deref(),
-        _ => None,
-    }
 }
 
 fn value(found: &Option<(String, i64)>) -> Option<String> {
@@ -290,8 +299,8 @@ mod tests {
     #[test]
     fn a_stale_read_is_found_behind_hundreds_of_calls_that_have_waited() {
         let waiting = (2..400).map(|begun| match begun % 2 {
-            0 => (begun, Some(1000), put(&format!("unread {begun}")), wrote()),
-            _ => (begun, Some(1000), get(), saw("a")),
+            0 => (begun, Some(500 + begun), put(&format!("unread {begun}")), wrote()),
+            _ => (begun, Some(500 + begun), get(), saw("a")),
         });
         let others = [(0, Some(1), put("a"), wrote()), (1001, Some(1002), get(), saw("a"))];
         assert!(judged(waiting.chain(others).collect()).is_err());

@@ -5,6 +5,7 @@ use crate::drivers::world::machine::Machine;
 use crate::judge::availability::effects::Cue;
 use crate::judge::invariants::autopilot::Disk;
 use crate::judge::invariants::copies::{Holdings, check_deletion};
+use crate::judge::invariants::losses::check_nothing_lost;
 use crate::language::CoveragePoint;
 use crate::machine::member::name;
 use crate::run::Violation;
@@ -142,7 +143,11 @@ impl Fleet<'_> {
                     format!("{} lacks revision {revision}", name(at)),
                 ));
             };
-            self.ledger.borrow().check_writes(at, &view)?;
+            let ledger = self.ledger.borrow();
+            ledger.check_writes(at, &view)?;
+            if self.world.scenario.knobs.may_lose_writes == 0 {
+                check_nothing_lost(&view, ledger.writes().map(|(_, write)| &write.key))?;
+            }
         }
         Ok(())
     }

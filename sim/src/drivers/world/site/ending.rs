@@ -3,6 +3,7 @@
 use super::Site;
 use super::judge::require;
 use super::steps::machine;
+use crate::judge::invariants::losses::check_nothing_lost;
 use crate::language::Action;
 use crate::machine::member::name;
 use crate::run::Violation;
@@ -98,9 +99,15 @@ impl Site<'_> {
         if lacking(self).is_some() {
             self.settle(|site| lacking(site).is_none())?;
         }
-        lacking(self).map_or(Ok(()), |at| {
-            Err(Violation::new("durable", format!("{} lacks a write", name(at))))
-        })
+        if let Some(at) = lacking(self) {
+            return Err(Violation::new("durable", format!("{} lacks a write", name(at))));
+        }
+        if self.world.scenario.knobs.may_lose_writes > 0 {
+            return Ok(());
+        }
+        let ours = self.records.clusters.values().filter(|it| it.is_ours);
+        let newest = &self.records.wanted().expect("it is at rest").newest;
+        check_nothing_lost(newest, ours.flat_map(|it| it.writes.values()))
     }
 
     /// The machines that run as members of the wanted cluster.

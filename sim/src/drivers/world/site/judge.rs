@@ -49,9 +49,12 @@ impl Site<'_> {
         Ok(())
     }
 
-    /// Drops a violation that follows a broken assumption.
+    /// Drops a violation that follows a broken assumption, if the scenario allows that.
     pub(super) fn excuse(&self, violation: Violation) -> Result<(), Violation> {
-        let Some(assumption) = self.records.broken else { return Err(violation) };
+        let is_allowed = self.world.scenario.knobs.may_lose_writes > 0;
+        let Some(assumption) = self.records.broken.filter(|_| is_allowed) else {
+            return Err(violation);
+        };
         self.log(&format!("excused, since {assumption:?} does not hold: {violation}"));
         Ok(())
     }

@@ -33,8 +33,15 @@ pub(super) fn machine(at: usize) -> Target {
 pub(super) fn opening(is_serving: bool, is_named: bool) -> Scenario {
     let (think, run) =
         (Duration::from_secs(2), Duration::from_secs(if is_serving { 12 } else { 0 }));
-    let knobs =
-        Knobs { primitive: 1, spare: 3, named: is_named.into(), think, run, ..Knobs::miniature() };
+    let knobs = Knobs {
+        primitive: 1,
+        may_lose_writes: 1,
+        spare: 3,
+        named: is_named.into(),
+        think,
+        run,
+        ..Knobs::miniature()
+    };
     let started = MEMBERS.into_iter().take(if is_serving { 3 } else { 2 });
     let mut actions = Vec::from_iter(started.map(|at| (Duration::ZERO, Start(machine(at)))));
     if is_serving {

@@ -95,6 +95,7 @@ fn knobs(seed: u64, resizes: bool, random: &mut Random) -> Knobs {
     Knobs {
         seed,
         members,
+        may_lose_writes: 1,
         spare: if resizes { SIZE_MAX - members } else { 0 },
         tick: millis(*random.pick(&[100, 50])),
         think: millis(*random.pick(&[200, 1000])),
