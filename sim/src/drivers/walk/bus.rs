@@ -239,11 +239,10 @@ impl Bus {
             }
             *flying += 1;
         }
-        let mut at = sent.after(takes);
+        let (mut at, last) = (sent.after(takes), &mut self.last[from][to]);
+        *last = at.max(*last);
         if knobs.in_order > 0 {
-            let last = &mut self.last[from][to];
-            at = at.max(*last);
-            *last = at;
+            at = *last;
         }
         record_sent(from, to, &what, Delivery::Arrives(at), env);
         env.schedule_at(at, WalkEvent::Arrive { to, what });
@@ -325,10 +324,10 @@ impl Bus {
         }
     }
 
-    /// When the last message arrives that waits on a narrow link. Its time was set when it was sent, so a link that
-    /// is healed still delivers its backlog slowly.
-    pub(super) fn end_of_backlog(&self) -> Instant {
-        self.queues.values().map(|link| link.arrived).max().unwrap_or_default()
+    /// When the last message so far arrives. Its time was set when it was sent, so a link that is healed still
+    /// delivers its backlog and its stragglers late.
+    pub(super) fn last_arrival(&self) -> Instant {
+        self.last.iter().flatten().copied().max().unwrap_or_default()
     }
 
     /// Whether a link is cut, also by a fault that has waited for a leader.

@@ -138,7 +138,10 @@ impl Environment {
             return Ok(None);
         };
         self.now = at;
-        self.events.happen(at)?;
+        // A busy member postpones its whole backlog again after each message. That causes nothing new.
+        if !matches!(happening, WalkEvent::Postponed { .. }) {
+            self.events.happen(at)?;
+        }
         if self.time_limit.is_over() {
             return Err(Violation::new("livelock", "the run exceeds its time limit"));
         }

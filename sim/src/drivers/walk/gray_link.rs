@@ -13,7 +13,7 @@ pub(super) struct GrayLink {
     slow_start: SlowStart,
     progress: ProgressMeter,
     /// When the last byte so far arrives.
-    pub(super) arrived: Instant,
+    arrived: Instant,
 }
 
 impl GrayLink {

@@ -43,7 +43,7 @@ impl Walk {
         let disarms_from =
             self.env.now().after(disarm_time(&self.env) * if is_patient { 2 } else { 0 });
         let end = disarms_from
-            .max(self.bus.end_of_backlog())
+            .max(self.bus.last_arrival())
             .after(tick * 10 * ELECTIONS + lease_ttl + LEASES + self.env.scenario().own_delays());
         loop {
             let look = self.env.now().after(CHECK_INTERVAL.max(tick));
