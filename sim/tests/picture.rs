@@ -76,7 +76,7 @@ fn the_program_writes_the_page_where_it_is_told() {
     let dir = std::env::temp_dir().join(format!("keel-sim-picture-{}", std::process::id()));
     fs::create_dir_all(&dir).expect("a folder can be made");
     let plan = dir.join("story.plan");
-    fs::write(&plan, "at 2s forget n1\nat 2s start n1\n").expect("it can be written");
+    fs::write(&plan, "level core\nat 2s forget n1\nat 2s start n1\n").expect("it can be written");
     let mut program = Command::new(env!("CARGO_BIN_EXE_keel-sim"));
     let output = program.arg("trace").arg(&plan).arg("--html").output().expect("it starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -94,6 +94,10 @@ fn a_fault_lasts_until_the_action_that_ends_it_on_its_members() {
     let facts = facts(&picture::page(&scenario, &report, &timeline));
     let faults = facts["faults"].as_array().expect("a list");
     let ends: Vec<f64> = faults.iter().filter_map(|fault| fault[1].as_f64()).collect();
-    assert_eq!(ends, [4000.0, 3000.0, 2000.0, 3000.0, 4000.0, 5500.0, 10_000.0, 10_000.0]);
+    // The slow disk lasts until the last call of the run has ended.
+    let quiet = report.event_log.iter().find_map(|line| line.strip_suffix(" -- quiet"));
+    let quiet = (quiet.expect("the faults end").parse::<f64>().expect("seconds") * 1000.0).round();
+    assert!((10_000.0..11_000.0).contains(&quiet), "{quiet}");
+    assert_eq!(ends, [4000.0, 3000.0, 2000.0, 3000.0, 4000.0, 5500.0, quiet, quiet]);
     assert_eq!(facts["availability"], report.availability.to_string());
 }

@@ -89,7 +89,7 @@ fn rollback_resumes_only_when_room_lasts() {
 #[test]
 fn equal_plans_give_equal_bytes_in_two_processes() {
     let path = std::env::temp_dir().join(format!("keel-world-{}.plan", std::process::id()));
-    fs::write(&path, PLAN).expect("a file can be written");
+    fs::write(&path, format!("miniature 1\n{PLAN}")).expect("a file can be written");
     let run = || {
         let program =
             Command::new(env!("CARGO_BIN_EXE_keel-sim")).arg("replay").arg(&path).output();

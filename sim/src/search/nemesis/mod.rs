@@ -44,6 +44,8 @@ impl Scenario {
         if !needs_miniature && Random::stream(seed, "sizes").happens(LIFE_SIZE_PER_MILLE) {
             let Knobs { miniature, checkpoint, catch_up, segment, .. } = Knobs::default();
             scenario.knobs = Knobs { miniature, checkpoint, catch_up, segment, ..scenario.knobs };
+            // Only a miniature has `refuse` without naming it, and not every driver takes that line.
+            scenario = scenario.restricted_to(Platform::Simulator(level));
         }
         scenario
     }
