@@ -12,6 +12,7 @@ use core::fmt;
 
 /// A voter's word that a member was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Fence {
     /// The voter.
     pub by: NodeId,
