@@ -181,13 +181,19 @@ impl Site<'_> {
         self.align_flags()
     }
 
-    /// Whether no other machine has the files of a member. Even stale ones are then the best that is left.
+    /// Whether no other member has files. Even stale ones are then the best that is left. Of several copies of one
+    /// member's files, all at other places than its own, the operator takes the best.
     fn has_last_data(&self, at: usize) -> bool {
-        let has_files = |it: &usize| {
-            let volume = &self.records.volumes[*it];
-            volume.member.is_some() && self.records.listed(volume).is_some()
+        let volumes = &self.records.volumes;
+        let listed = |it: usize| volumes[it].member.and(self.records.listed(&volumes[it]));
+        let holders =
+            Vec::from_iter(self.layout.ours().into_iter().filter(|it| listed(*it).is_some()));
+        let is_stray_copy = |it: &usize| {
+            volumes[*it].id() == volumes[at].id()
+                && listed(*it).is_some_and(|member| !member.peer_urls.contains(&self.url_of(*it)))
         };
-        self.layout.ours().into_iter().filter(has_files).eq([at])
+        let best = holders.iter().max_by_key(|it| self.records.is_current(&volumes[**it]));
+        best == Some(&at) && (holders.len() == 1 || holders.iter().all(is_stray_copy))
     }
 
     /// Whether a machine has a member's files at another place, although the member has not moved there.
