@@ -28,13 +28,6 @@ const SCENARIOS: [(&str, &str, u64, ScenarioCheck); 6] = [
     ("sick_of_5", "sick", 24, |path| sick_member_is_as_in_the_manual(path, 5)),
 ];
 
-/// Scenarios that show a fault of the server which is not mended yet, each with the start of its failure. They run as
-/// `known_fault::`, and fail as soon as they end in any other way. `docs/reference/internals/testing.md` explains them.
-const KNOWN_FAULTS: [(&str, &str); 2] = [
-    ("sick_of_5::one-endpoint-short-outage", "served: expected served >= 100%\nserved 96.2%"),
-    ("world::keepalives_wait_for_a_leader_that_is_not_sure_yet", "health: n1 redirects"),
-];
-
 /// The name of a group, its number of seeds, how many of them are in the sample, and what each must pass.
 const SEEDS: [(&str, u64, u64, SeedCheck); 8] = [
     ("core", 100, 6, |seed| is_clean(Level::Core, seed)),
@@ -87,15 +80,8 @@ fn main() -> ExitCode {
     ];
     for (group, folder, sample, check) in SCENARIOS {
         trials.extend(scenarios(folder).into_iter().map(|path| {
-            let name = format!("{group}::{}", name_of(&path));
-            let trial = match KNOWN_FAULTS.iter().find(|(known, _)| *known == name) {
-                Some((_, why)) => {
-                    Trial::test(format!("known_fault::{name}"), move || fails(check(&path), why))
-                }
-                None => Trial::test(format!("scenario::{name}"), move || check(&path)),
-            };
-            let is_in_sample = is_drawn(trial.name(), sample);
-            trial.with_ignored_flag(!is_in_sample)
+            let name = format!("scenario::{group}::{}", name_of(&path));
+            Trial::test(&name, move || check(&path)).with_ignored_flag(!is_drawn(&name, sample))
         }));
     }
     trials.extend(turmoil_trials());
@@ -188,14 +174,6 @@ fn ends_as_expected_at_any_size(path: &Path) -> Verdict {
     }
     file.scenario = Scenario::parse(&format!("miniature 1\n{}", fs::read_to_string(path)?))?;
     run(&file)
-}
-
-fn fails(verdict: Verdict, why: &str) -> Verdict {
-    match verdict {
-        Ok(()) => Err("it passes: if its fault is mended, take it out of `KNOWN_FAULTS`".into()),
-        Err(failed) if failed.message().is_some_and(|it| it.starts_with(why)) => Ok(()),
-        Err(failed) => Err(failed),
-    }
 }
 
 fn run(file: &ScenarioFile) -> Verdict {

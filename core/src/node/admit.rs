@@ -135,8 +135,9 @@ impl Node {
                 .any(|step| matches!(step, ChangeStep::Remove(id) if is_connected(*id)))
     }
 
-    fn admit_forwarded(&mut self, from: NodeId, term: Term, mut payloads: Vec<Payload>) {
+    pub(super) fn admit_forwarded(&mut self, from: NodeId, term: Term, mut payloads: Vec<Payload>) {
         payloads.retain(|payload| !self.removes_connected_member(payload));
+        self.hold_forwarded_change(from, term, &mut payloads);
         self.held.hold_back(from, term, &mut payloads, &self.raft);
         if payloads.is_empty() {
             return;

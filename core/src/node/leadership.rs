@@ -60,6 +60,11 @@ impl Leadership {
         true
     }
 
+    /// Whether the leader has been known for less than `span`.
+    pub(super) fn is_leader_new(&self, now: Instant, span: Duration) -> bool {
+        now.since(self.led_since) < span
+    }
+
     /// Whether the leader became known less than `span` after `at`.
     pub(super) fn was_elected_within(&self, at: Instant, span: Duration) -> bool {
         let span = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);

@@ -6,6 +6,7 @@
 
 use super::change_check::ChangeCheck;
 use super::leadership::hand_over_leases;
+use super::next_change::NextChange;
 use super::requests::InternalProposal;
 use super::{Node, change_fields};
 use crate::command::{Refusal, Reply};
@@ -32,6 +33,10 @@ impl Node {
     /// Checks a membership change and proposes it. A retry is checked, too: the members may be others by
     /// then.
     pub(super) fn propose_change(&mut self, ticket: Ticket, bytes: Bytes, change: Arc<Change>) {
+        if self.must_change_wait() {
+            self.next_change = Some(NextChange::Own { ticket, bytes, change });
+            return;
+        }
         let check = ChangeCheck {
             now: self.now,
             leads: self.leadership.leads(),
@@ -165,7 +170,6 @@ impl Node {
             self.send_reply(asker.ticket, Err(Refusal::LeaderChanged));
         }
         self.retry_read_round();
-        self.propose_parked();
         if mutant!(RetriesTooEarly) {
             self.retry_before(self.raft.term());
         }

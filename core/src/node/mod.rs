@@ -36,6 +36,7 @@ mod background;
 mod damage;
 mod health;
 mod members;
+mod next_change;
 mod proposals;
 mod recording;
 mod renewals;
@@ -87,6 +88,7 @@ use leadership::Leadership;
 use lease_waiters::LeaseWaiters;
 use links::PeerLinks;
 use maintenance::Maintenance;
+use next_change::NextChange;
 use outbox::OutputQueue;
 use quota::Quota;
 use reads::{PendingReads, Purpose};
@@ -105,6 +107,7 @@ pub struct Node {
     reads: PendingReads,
     lease_waiters: LeaseWaiters,
     held: HeldProposals,
+    next_change: Option<NextChange>,
     leadership: Leadership,
     links: PeerLinks,
     incarnation: Incarnation,
@@ -149,6 +152,7 @@ impl Node {
             reads: PendingReads::default(),
             lease_waiters: LeaseWaiters::default(),
             held: HeldProposals::default(),
+            next_change: None,
             leadership: Leadership::new(now),
             links: PeerLinks::new(now.after(config.election)),
             incarnation: Incarnation::new(raft.last()),
@@ -214,10 +218,9 @@ impl Node {
         }
         self.answer_linearizable_requests();
         self.held.release(self.now, &mut self.raft);
-        if self.raft.leads() && !self.raft.hands_over() {
-            self.propose_parked();
-        }
         self.update_leadership();
+        self.release_change();
+        self.propose_parked();
     }
 
     /// The next output. The driver must poll until `None` before it waits.
@@ -240,6 +243,7 @@ impl Node {
     pub fn deadline(&self) -> Option<Instant> {
         if self.can_apply()
             || self.held.can_release(&self.raft)
+            || self.can_release_change()
             || self.maintenance.can_defragment(&self.state)
         {
             return Some(self.now);

@@ -6,19 +6,36 @@ use crate::auth::{Identity, ROOT};
 use crate::command::{Command, Refusal, Reply};
 use crate::entry::{Payload, Proposal};
 use crate::note::Note;
-use crate::types::Term;
+use crate::types::{NodeId, Term};
 use alloc::borrow::ToOwned;
 
 impl Node {
     pub(super) fn propose(&mut self, proposal: Proposal) {
+        if self.awaits_way_to_leader() {
+            return self.requests.park(proposal);
+        }
         let ticket = proposal.ticket;
         if let Err(refusal) = self.requests.propose(self.now, proposal, &mut self.raft) {
             self.send_reply(ticket, Err(refusal));
         }
     }
 
-    /// Proposes the queued proposals again.
+    /// After a partition, the leader may be heard before it hears this member. A proposal is forwarded only once, so
+    /// it waits for proof of that direction. Only reports bring the proof, and raft works without them, so the wait
+    /// ends after an election timeout.
+    fn awaits_way_to_leader(&self) -> bool {
+        self.raft.is_upstream_unanswered()
+            && self.leadership.is_leader_new(self.now, self.config.election)
+    }
+
+    /// Proposes the queued proposals again, if there is a leader that can take them.
     pub(super) fn propose_parked(&mut self) {
+        if self.raft.leader() == NodeId::NONE
+            || self.raft.hands_over()
+            || self.awaits_way_to_leader()
+        {
+            return;
+        }
         for proposal in self.requests.take_parked() {
             if self.requests.is_open(proposal.ticket) {
                 self.propose(proposal);

@@ -14,6 +14,7 @@ crate::code::code!(struct Node {
     reads,
     lease_waiters,
     held,
+    next_change,
     leadership,
     links,
     incarnation,

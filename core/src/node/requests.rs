@@ -16,7 +16,7 @@ pub(super) struct PendingRequests {
     tickets: PendingTickets,
     /// Proposals of the node itself that are pending, and their purpose.
     own: BTreeMap<Ticket, InternalProposal>,
-    /// Proposals that wait until a leader is known.
+    /// Proposals that wait for a leader that can take them.
     parked: VecDeque<Proposal>,
     retry: Retry,
 }
@@ -162,6 +162,11 @@ impl PendingRequests {
             Err(refusal) => return Err(refusal),
         }
         Ok(())
+    }
+
+    /// Queues a proposal for [`take_parked`](PendingRequests::take_parked).
+    pub(super) fn park(&mut self, proposal: Proposal) {
+        self.parked.push_back(proposal);
     }
 
     /// Passes a proposal to raft, and never queues it.

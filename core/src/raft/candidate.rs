@@ -85,6 +85,13 @@ impl Raft {
         }
     }
 
+    /// Whether this member has won a pre-vote or was handed the leadership, and still has time for its campaign.
+    /// Its peers go on reporting their old leader until its request for votes is durable and has reached them.
+    pub(super) fn is_replacing_leader(&self) -> bool {
+        self.options.pre_vote
+            && matches!(&self.role, RaftRole::Candidate(it) if !it.pre && self.now < it.due)
+    }
+
     pub(super) fn begin_campaign(&mut self, pre: bool, transfer: bool) {
         // A committed change that is not applied yet may have removed this member's vote.
         let stale = self.log.has_unapplied_change(self.log.applied);

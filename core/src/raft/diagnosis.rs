@@ -94,7 +94,9 @@ impl Raft {
         let best = self.best_peer_delay();
         match self.client_delay() {
             None => {
-                best.is_some() || self.may_others_have_quorum() || mutant!(RedirectsWithoutQuorum)
+                best.is_some() && !self.is_replacing_leader()
+                    || self.may_others_have_quorum()
+                    || mutant!(RedirectsWithoutQuorum)
             }
             Some(delay) => {
                 // A burst of work looks like starvation for a while after it has ended.

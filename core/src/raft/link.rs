@@ -152,8 +152,12 @@ impl ReportedLink {
     /// Whether messages fail to pass in one direction, or in both. Missing reports alone do not show that: they
     /// need a stream, and raft does not.
     pub(super) fn is_down(&self) -> bool {
-        let is_unanswered = self.report().is_some() && self.exceeds_patience(self.unanswered);
-        self.is_gone || self.is_silent() || is_unanswered
+        self.is_gone || self.is_silent() || self.report().is_some() && self.is_unanswered()
+    }
+
+    /// Whether a peer that has reported has not shown for a while that it hears this member.
+    pub(super) fn is_unanswered(&self) -> bool {
+        self.last.is_some() && self.exceeds_patience(self.unanswered)
     }
 
     /// Whether anything has arrived since the review before the last.

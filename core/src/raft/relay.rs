@@ -73,6 +73,11 @@ impl Raft {
         self.relay().unwrap_or(self.leader)
     }
 
+    /// Whether that member has not shown for a while that it hears this one.
+    pub(crate) fn is_upstream_unanswered(&self) -> bool {
+        self.monitor.links.get(&self.upstream()).is_some_and(ReportedLink::is_unanswered)
+    }
+
     /// Whether a relay shows that the leader still has its quorum, so that a campaign would fail.
     pub(super) fn has_relayed_leader(&self) -> bool {
         self.relay().is_some_and(|peer| self.delay_through(peer).is_some())

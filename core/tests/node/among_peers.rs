@@ -5,12 +5,13 @@ use crate::{ELECTION, ME, boot, config};
 use keel_core::auth::{Request, Token};
 use keel_core::command::Command;
 use keel_core::entry::{Entry, Payload, Proposal};
+use keel_core::members::Member;
 use keel_core::mvcc::Store;
 use keel_core::node::{Config, Node, Restored};
 use keel_core::raft::{Body, Change, ChangeStep, Configuration, Message};
 use keel_core::{
-    Index, Input, Instant, LeaseId, NodeId, Note, Order, Output, Refusal, Reply, Resources, Term,
-    Ticket,
+    Index, Input, Instant, LeaseId, Mark, NodeId, Note, Order, Output, Refusal, Reply, Resources,
+    Term, Ticket,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +26,8 @@ struct World {
     take: bool,
     /// Whether messages reach the peers.
     is_connected: bool,
+    /// The writes that a stalled disk has not made durable.
+    stalled: Option<Vec<Mark>>,
     replies: BTreeMap<Ticket, Result<Reply, Refusal>>,
     /// The last commit index that each peer received.
     committed: BTreeMap<NodeId, Index>,
@@ -45,6 +48,7 @@ impl World {
             now,
             take,
             is_connected: true,
+            stalled: None,
             replies: BTreeMap::new(),
             committed: BTreeMap::new(),
         }
@@ -55,7 +59,10 @@ impl World {
         self.node.step(self.now, input);
         while let Some(output) = self.node.poll() {
             match output {
-                Output::Persist { mark, .. } => self.node.step(self.now, Input::Persisted { mark }),
+                Output::Persist { mark, .. } => match &mut self.stalled {
+                    Some(marks) => marks.push(mark),
+                    None => self.node.step(self.now, Input::Persisted { mark }),
+                },
                 Output::Reply { ticket, reply } => {
                     self.replies.insert(ticket, reply);
                 }
@@ -264,6 +271,45 @@ fn a_learner_needs_only_the_present_quorum() {
     world.pass(Duration::from_secs(5));
     assert_eq!(world.change(1, ChangeStep::AddVoter(NodeId(4))), Some(Err(Refusal::Unhealthy)));
     assert_eq!(world.change(2, ChangeStep::AddLearner(NodeId(4))), Some(Ok(())));
+}
+
+/// A follower has told its client that the learner is added, while the leader still writes that entry.
+#[test]
+fn a_change_waits_until_the_leader_has_applied_the_last_one() {
+    let learner = NodeId(4);
+    let change = |ticket, step, promote: bool| {
+        let member = Some(Member { learner: !promote, ..Member::default() });
+        let (ticket, steps) = (Ticket(ticket), vec![step]);
+        Arc::new(Change { ticket, steps, promote, member, ..Change::default() })
+    };
+    let forwarded = |change| {
+        let payloads = vec![Payload::Change { bytes: Default::default(), change }];
+        let message = Message { term: Term::default(), body: Body::Propose { payloads } };
+        Input::Peer { from: OTHER, message }
+    };
+    let own = |change| Input::Reconfigure { ticket: Ticket(2), bytes: Default::default(), change };
+    let removal = change(2, ChangeStep::Remove(learner), false);
+    let promotion = change(2, ChangeStep::AddVoter(learner), true);
+    let cases = [
+        (own(promotion), Some(Err(Refusal::LearnerNotReady)), 4),
+        (own(Arc::clone(&removal)), Some(Ok(())), 3),
+        (forwarded(removal), None, 3),
+    ];
+    for (next, reply, members) in cases {
+        let mut world = World::new(3, true);
+        world.lead();
+        world.stalled = Some(Vec::new());
+        world.step(forwarded(change(1, ChangeStep::AddLearner(learner), false)));
+        assert_eq!(world.committed[&OTHER], world.node.status().commit);
+        assert_eq!(world.node.view().cluster.members.len(), 3);
+
+        world.step(next);
+        for mark in world.stalled.take().unwrap() {
+            world.step(Input::Persisted { mark });
+        }
+        assert_eq!(world.replies.remove(&Ticket(2)).map(|it| it.map(drop)), reply);
+        assert_eq!(world.node.view().cluster.members.len(), members);
+    }
 }
 
 /// Every member must support the cluster version.
