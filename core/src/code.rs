@@ -258,6 +258,14 @@ macro_rules! code {
 
 pub(crate) use code;
 
+impl Code for () {
+    fn encode(&self, _: &mut Writer) {}
+
+    fn decode(_: &mut Reader) -> Option<()> {
+        Some(())
+    }
+}
+
 impl Code for u8 {
     fn encode(&self, out: &mut Writer) {
         out.u8(*self);

@@ -47,6 +47,7 @@ pub mod mvcc;
 pub mod node;
 pub mod note;
 pub mod output;
+mod paged;
 pub mod raft;
 pub mod recording;
 pub mod rng;

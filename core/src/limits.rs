@@ -29,6 +29,15 @@ pub const SMALL_REQUEST_KEYS: u64 = 128;
 /// History records visited by one step of a compaction.
 pub const COMPACT_MAX: usize = 256;
 
+/// Leases whose timers one step starts, or moves in their order.
+pub(crate) const LEASE_STEP_MAX: usize = 512;
+
+/// Requests that time out in one step.
+pub(crate) const EXPIRE_MAX: usize = 512;
+
+/// Chunks of a checkpoint that one step begins to serve from their file.
+pub(crate) const ADOPT_MAX: usize = 1024;
+
 /// Chunks of the history visited by one step of a defragmentation.
 pub const DEFRAGMENT_MAX: u64 = 128;
 

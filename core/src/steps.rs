@@ -103,7 +103,11 @@ impl Pace {
         }
     }
 
-    async fn end_step(&mut self) {
+    /// Pauses until the next step, unless there is only one.
+    pub(crate) async fn end_step(&mut self) {
+        if self.memory.is_none() {
+            return;
+        }
         let mut has_paused = false;
         core::future::poll_fn(|_| match core::mem::replace(&mut has_paused, true) {
             true => Poll::Ready(()),

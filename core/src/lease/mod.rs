@@ -5,17 +5,20 @@
 //! do not expire. The lessor never deletes a lease by itself: it reports expired leases, the node
 //! proposes to revoke them, and the committed entry removes them on all members.
 
+mod lists;
+mod promotion;
+mod queue;
 mod timers;
 
-use crate::command::{Event, LeaseLife, Refusal};
+use crate::command::{Event, Refusal};
 use crate::limits::LEASE_TTL_MAX;
-use crate::mvcc::{LeasedKeys, record};
+use crate::mvcc::{KeySet, LeasedKeys, record};
+use crate::paged::PagedMap;
 use crate::storage::state::LeaseRecord;
 use crate::types::{Instant, LeaseId};
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
-use timers::LeaseTimers;
+use timers::{Countdown, LeaseTimers, ttl_duration};
 
 /// The result of a lease renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,23 +41,16 @@ pub enum Renewal {
     Expired,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Lease {
     /// The granted time to live, in seconds.
     ttl: i64,
     /// The remaining seconds as of the last checkpoint; zero if there was none.
     remaining: i64,
-    /// Whether this primary has proposed a checkpoint that may still be applied.
-    is_checkpoint_pending: bool,
-    /// When the lease expires; `None` if this lessor is not the primary one.
-    expiry: Option<Instant>,
-    /// Whether the expiry is from the promotion, with no renewal since.
-    is_inherited: bool,
-    /// The attached keys. They are copies, because a slice would keep a whole record in memory.
-    keys: BTreeSet<Bytes>,
+    countdown: Countdown,
 }
 
-crate::code::code!(struct Lease { ttl, remaining, is_checkpoint_pending, expiry, is_inherited, keys });
+crate::code::code!(struct Lease { ttl, remaining, countdown });
 
 impl Lease {
     /// The time to live in seconds when a new primary starts its timers.
@@ -70,19 +66,32 @@ pub struct Lessor {
     min_ttl: i64,
     /// Whether the primary proposes lease checkpoints.
     checkpoints: bool,
-    leases: BTreeMap<LeaseId, Lease>,
+    leases: PagedMap<LeaseId, Lease>,
+    attached: LeasedKeys,
+    /// How often this lessor has become the primary one.
+    promotions: u32,
     /// The timers; `None` if this lessor is not the primary one.
-    clock: Option<LeaseTimers>,
+    timers: Option<LeaseTimers>,
+    /// The leases that work on the timers has visited, by which the simulator checks that steps are short.
+    pub(crate) visits: u64,
 }
 
-crate::code::code!(struct Lessor { min_ttl, checkpoints, leases, clock });
+crate::code::code!(struct Lessor {
+    min_ttl,
+    checkpoints,
+    leases,
+    attached,
+    promotions,
+    timers,
+} with nothing in visits);
 
 impl Lessor {
     /// An empty lessor. `min_ttl` is the minimum time to live in seconds, which depends on the
     /// election timeout; `checkpoints` is etcd's `LeaseCheckpoint` feature gate.
     #[must_use]
     pub fn new(min_ttl: i64, checkpoints: bool) -> Lessor {
-        Lessor { min_ttl, checkpoints, leases: BTreeMap::new(), clock: None }
+        let (leases, attached) = Default::default();
+        Lessor { min_ttl, checkpoints, leases, attached, promotions: 0, timers: None, visits: 0 }
     }
 
     /// Replaces everything by these leases and attached keys. The lessor is not the primary one
@@ -98,29 +107,18 @@ impl Lessor {
         self.restore_with(leases, attached.collect());
     }
 
-    /// The same without a second copy of the keys.
+    /// Like [`restore`](Lessor::restore), without a second copy of the keys.
     pub(crate) fn restore_with(&mut self, leases: &[LeaseRecord], mut attached: LeasedKeys) {
-        self.clock = None;
-        self.leases.clear();
-        for record in leases {
-            let mut lease = self.restore_lease(record);
-            if !mutant!(RestoreForgetsKeys) {
-                lease.keys = attached.take(record.lease);
-            }
-            self.leases.insert(record.lease, lease);
+        let restored = |record: &LeaseRecord| {
+            let (ttl, remaining) = (record.ttl.max(self.min_ttl), record.remaining);
+            (record.lease, Lease { ttl, remaining, countdown: Countdown::default() })
+        };
+        self.leases = leases.iter().map(restored).collect();
+        let is_revoked = |id: &LeaseId| !self.knows(*id) || mutant!(RestoreForgetsKeys);
+        for revoked in Vec::from_iter(attached.leases().filter(is_revoked)) {
+            attached.take(revoked);
         }
-    }
-
-    /// A restored lease, with at least the minimum time to live of this cluster.
-    fn restore_lease(&self, record: &LeaseRecord) -> Lease {
-        Lease {
-            ttl: record.ttl.max(self.min_ttl),
-            remaining: record.remaining,
-            is_checkpoint_pending: false,
-            expiry: None,
-            is_inherited: false,
-            keys: BTreeSet::new(),
-        }
+        (self.attached, self.timers) = (attached, None);
     }
 
     /// Creates a lease and returns the granted time to live in seconds.
@@ -135,22 +133,16 @@ impl Lessor {
         if ttl > LEASE_TTL_MAX {
             return Err(Refusal::LeaseTtlTooLarge);
         }
-        if self.leases.contains_key(&id) {
+        if self.knows(id) {
             return Err(Refusal::LeaseExists);
         }
         let ttl = ttl.max(self.min_ttl);
-        let mut lease = Lease {
-            ttl,
-            remaining: 0,
-            is_checkpoint_pending: false,
-            expiry: None,
-            is_inherited: false,
-            keys: BTreeSet::new(),
-        };
-        if let Some(clock) = &mut self.clock {
-            lease.expiry = Some(clock.start(now, id, ttl));
+        let mut lease = Lease { ttl, remaining: 0, countdown: Countdown::default() };
+        if let Some(timers) = &mut self.timers {
+            let now = timers.lease_time(now);
+            timers.start(id, &mut lease, now.after(ttl_duration(ttl)));
             if self.checkpoints {
-                clock.plan_checkpoint(now, id, ttl);
+                timers.plan_checkpoint(now, id, ttl);
             }
         }
         self.leases.insert(id, lease);
@@ -164,17 +156,19 @@ impl Lessor {
     ///
     /// `LeaseNotFound` if the lease does not exist.
     pub fn revoke(&mut self, id: LeaseId) -> Result<Vec<Bytes>, Refusal> {
-        let lease = self.leases.remove(&id).ok_or(Refusal::LeaseNotFound)?;
-        if let Some(clock) = &mut self.clock {
-            clock.forget(id);
+        self.leases.remove(&id).ok_or(Refusal::LeaseNotFound)?;
+        if let Some(timers) = &mut self.timers {
+            timers.forget(id);
         }
-        Ok(lease.keys.into_iter().collect())
+        let keys = self.keys(id).cloned().collect();
+        self.attached.take(id);
+        Ok(keys)
     }
 
     /// Whether the lease exists.
     #[must_use]
     pub fn knows(&self, id: LeaseId) -> bool {
-        self.leases.contains_key(&id)
+        self.leases.get(&id).is_some()
     }
 
     /// The number of leases.
@@ -186,17 +180,17 @@ impl Lessor {
     /// Whether there are no leases.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.leases.is_empty()
+        self.len() == 0
     }
 
     /// The ids of all leases, ascending.
     pub fn ids(&self) -> impl Iterator<Item = LeaseId> {
-        self.leases.keys().copied()
+        self.leases.iter().map(|(id, _)| *id)
     }
 
     /// The keys attached to a lease, ascending.
     pub fn keys(&self, id: LeaseId) -> impl Iterator<Item = &Bytes> {
-        self.leases.get(&id).into_iter().flat_map(|lease| &lease.keys)
+        self.attached.of(id)
     }
 
     /// Attaches a key to a lease after a put. Does nothing for [`LeaseId::NONE`].
@@ -204,19 +198,14 @@ impl Lessor {
         if id == LeaseId::NONE {
             return;
         }
-        let lease = self.leases.get_mut(&id);
-        let lease = lease.expect("a put with an unknown lease is refused before it is stored");
-        if !lease.keys.contains(key) {
-            lease.keys.insert(Bytes::copy_from_slice(key));
-        }
+        assert!(self.knows(id), "a put with an unknown lease is refused before it is stored");
+        self.attached.attach(id, key);
     }
 
     /// Detaches a key from a lease after it was overwritten or deleted. The lease may not exist any
     /// more, since a revocation removes it before its keys.
     pub fn detach(&mut self, id: LeaseId, key: &[u8]) {
-        if let Some(lease) = self.leases.get_mut(&id) {
-            lease.keys.remove(key);
-        }
+        self.attached.detach(id, key);
     }
 
     /// Attaches and detaches the key of a change.
@@ -236,43 +225,15 @@ impl Lessor {
 
     /// The number of keys attached to a lease.
     pub(crate) fn count_keys(&self, id: LeaseId) -> u64 {
-        self.leases.get(&id).map_or(0, |lease| lease.keys.len() as u64)
+        self.attached.count(id) as u64
     }
 
     /// Detaches all keys of a lease that is about to be revoked, and returns them.
-    pub(crate) fn take_keys(&mut self, id: LeaseId) -> BTreeSet<Bytes> {
-        self.leases.get_mut(&id).map(|lease| core::mem::take(&mut lease.keys)).unwrap_or_default()
+    pub(crate) fn take_keys(&mut self, id: LeaseId) -> KeySet {
+        self.attached.take(id)
     }
 
     pub(crate) fn into_keys(self) -> LeasedKeys {
-        LeasedKeys(self.leases.into_iter().map(|(id, lease)| (id, lease.keys)).collect())
-    }
-
-    /// The state of a lease; `None` if it does not exist. The keys are included if `keys` is set.
-    #[must_use]
-    pub fn life(&self, now: Instant, id: LeaseId, keys: bool) -> Option<LeaseLife> {
-        let lease = self.leases.get(&id)?;
-        let keys = if keys { lease.keys.iter().cloned().collect() } else { Vec::new() };
-        let remaining = timers::seconds_left(lease.expiry, now);
-        Some(LeaseLife { lease: id, granted: lease.ttl, remaining, keys })
-    }
-
-    /// All leases, ordered by expiry and then by id. Without timers, the order is by id alone.
-    #[must_use]
-    pub fn list(&self) -> Vec<LeaseId> {
-        let mut order: Vec<_> = self.leases.iter().map(|(id, l)| (l.expiry, *id)).collect();
-        order.sort_unstable_by_key(|(expiry, id)| (expiry.unwrap_or(Instant(u64::MAX)), *id));
-        order.into_iter().map(|(_, id)| id).collect()
-    }
-
-    /// The leases as they are stored in a checkpoint, by id.
-    #[must_use]
-    pub fn records(&self) -> Vec<LeaseRecord> {
-        let record = |(id, lease): (&LeaseId, &Lease)| LeaseRecord {
-            lease: *id,
-            ttl: lease.ttl,
-            remaining: lease.remaining,
-        };
-        self.leases.iter().map(record).collect()
+        self.attached
     }
 }

@@ -1,154 +1,106 @@
 //! The timers of the primary lessor.
+//!
+//! They run on *lease time*, which stands still while the process is suspended: nobody can renew a lease then.
 
+use super::promotion::Promotion;
+use super::queue::{Front, TimerQueue};
 use super::{Lease, Lessor, Renewal};
-use crate::code::{Code, Reader, Writer};
 use crate::limits::{
     LEASE_CHECKPOINT_BATCH_MAX, LEASE_CHECKPOINT_INTERVAL, LEASE_EXPIRY_INTERVAL,
-    LEASE_REVOKE_RATE, REQUEST_TIMEOUT_BASE,
+    LEASE_REVOKE_RATE, LEASE_STEP_MAX, REQUEST_TIMEOUT_BASE,
 };
 use crate::types::{Instant, LeaseId};
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-const NANOS: i64 = 1_000_000_000;
-
-/// The maximum number of leases that may expire per second after a promotion. It is below the
-/// revocation rate, so that other expired leases can be revoked meanwhile.
-const SPREAD_RATE: i64 = (LEASE_REVOKE_RATE * 3 / 4) as i64;
-
-/// Whole seconds from `now` to `expiry`, truncated towards zero. Without an expiry, the result is
-/// the largest Go duration, as in etcd.
-pub(super) fn seconds_left(expiry: Option<Instant>, now: Instant) -> i64 {
-    let Some(expiry) = expiry else {
-        return i64::MAX / NANOS;
-    };
-    let seconds = |span: Duration| i64::try_from(span.as_secs()).unwrap_or(i64::MAX);
-    seconds(expiry.since(now)) - seconds(now.since(expiry))
-}
+/// The seconds of the largest Go duration, which etcd reports for a lease without an expiry.
+const FOREVER_SECONDS: i64 = i64::MAX / 1_000_000_000;
 
 /// `ttl` seconds as a duration; zero if negative.
-fn ttl_duration(ttl: i64) -> Duration {
+pub(super) fn ttl_duration(ttl: i64) -> Duration {
     Duration::from_secs(u64::try_from(ttl).unwrap_or(0))
 }
 
-/// An ordered set of timers, at most one for each lease.
-///
-/// A postponed timer keeps its position in the order until its old time comes. So a lease that is
-/// kept alive often is reordered only once per time to live.
-#[derive(Clone, Debug, Default)]
-struct TimerQueue {
-    order: BTreeSet<(Instant, LeaseId)>,
-    times: BTreeMap<LeaseId, Timer>,
+/// What a primary knows of a lease beyond the replicated state.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Countdown {
+    /// The number of the promotion that the other fields belong to. So a demotion need not visit the leases.
+    promotion: u32,
+    /// In lease time.
+    pub(super) expiry: Instant,
+    /// Whether the expiry is from the promotion, with no renewal since.
+    pub(super) is_inherited: bool,
+    /// Whether the primary has proposed a checkpoint that may still be applied.
+    is_checkpoint_pending: bool,
 }
 
-/// The timer of a lease.
-#[derive(Clone, Copy, Debug)]
-struct Timer {
-    at: Instant,
-    /// Its time in the order, which is not later than `at`.
-    stands: Instant,
-}
+crate::code::code!(struct Countdown { promotion, expiry, is_inherited, is_checkpoint_pending });
 
-crate::code::code!(struct Timer { at, stands });
-
-impl Code for TimerQueue {
-    fn encode(&self, out: &mut Writer) {
-        self.times.encode(out);
-    }
-
-    fn decode(from: &mut Reader) -> Option<TimerQueue> {
-        let times = <BTreeMap<LeaseId, Timer>>::decode(from)?;
-        Some(TimerQueue {
-            order: times.iter().map(|(id, wake)| (wake.stands, *id)).collect(),
-            times,
-        })
-    }
-}
-
-impl TimerQueue {
-    /// Creates many timers at once, which is much cheaper than adding them one by one.
-    fn of(wakes: Vec<(Instant, LeaseId)>) -> TimerQueue {
-        let times = wakes.iter().map(|&(at, id)| (id, Timer { at, stands: at })).collect();
-        TimerQueue { order: wakes.into_iter().collect(), times }
-    }
-
-    fn set(&mut self, id: LeaseId, at: Instant) {
-        if let Some(wake) = self.times.get_mut(&id)
-            && wake.stands <= at
-        {
-            wake.at = at;
-            return;
-        }
-        self.remove(id);
-        self.times.insert(id, Timer { at, stands: at });
-        self.order.insert((at, id));
-    }
-
-    fn remove(&mut self, id: LeaseId) {
-        if let Some(wake) = self.times.remove(&id) {
-            let was = self.order.remove(&(wake.stands, id));
-            assert!(was, "a wake-up stands in both halves of its queue");
-        }
-    }
-
-    /// Moves postponed timers whose old time has come to their new position.
-    fn reorder_postponed(&mut self, now: Instant) {
-        while let Some(&(stands, id)) = self.order.first()
-            && stands <= now
-        {
-            let wake = self.times.get_mut(&id).expect("a wake-up stands in both halves");
-            if wake.at == stands {
-                return;
-            }
-            wake.stands = wake.at;
-            self.order.pop_first();
-            self.order.insert((wake.at, id));
-        }
-    }
-
-    fn contains(&self, id: LeaseId) -> bool {
-        self.times.contains_key(&id)
-    }
-
-    /// The earliest time at which a timer may be due.
-    fn first(&self) -> Option<Instant> {
-        self.order.first().map(|(at, _)| *at)
-    }
-
-    /// Removes and returns the first timer, if it is due.
-    fn pop(&mut self, now: Instant) -> Option<LeaseId> {
-        self.reorder_postponed(now);
-        let (at, id) = *self.order.first()?;
-        if at > now {
-            return None;
-        }
-        self.remove(id);
-        Some(id)
+impl Countdown {
+    /// The expiry, if the primary of this promotion has started the lease's timer.
+    pub(super) fn expiry_in(&self, promotion: u32) -> Option<Instant> {
+        (self.promotion == promotion).then_some(self.expiry)
     }
 }
 
 /// The timers of the leases.
 #[derive(Clone, Debug)]
 pub(super) struct LeaseTimers {
+    pub(super) promotion: Promotion,
     /// When each lease expires, or when its revocation is proposed again.
     expiries: TimerQueue,
     /// When the remaining time of each lease is proposed.
     checkpoints: TimerQueue,
-    /// The earliest time at which expired leases are reported again.
+    /// The earliest time at which the next scan for expired leases begins.
     next_scan: Instant,
+    /// How many more leases the scan in progress may report; zero between scans.
+    scan_left: usize,
     /// The time after which a revocation is proposed again: etcd's request timeout.
     retry: Duration,
+    /// How far lease time is behind the node's.
+    suspended: Duration,
 }
 
-crate::code::code!(struct LeaseTimers { expiries, checkpoints, next_scan, retry });
+crate::code::code!(struct LeaseTimers {
+    promotion,
+    expiries,
+    checkpoints,
+    next_scan,
+    scan_left,
+    retry,
+    suspended,
+});
 
 impl LeaseTimers {
-    /// Starts the timer of a lease with `ttl` seconds and returns its expiry.
-    pub(super) fn start(&mut self, now: Instant, id: LeaseId, ttl: i64) -> Instant {
-        let expiry = now.after(ttl_duration(ttl));
+    pub(super) fn new(now: Instant, election: Duration, promotion: Promotion) -> LeaseTimers {
+        LeaseTimers {
+            promotion,
+            expiries: TimerQueue::default(),
+            checkpoints: TimerQueue::default(),
+            next_scan: now,
+            scan_left: 0,
+            retry: REQUEST_TIMEOUT_BASE + election * 2,
+            suspended: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn lease_time(&self, now: Instant) -> Instant {
+        Instant(now.0.saturating_sub(Instant(0).after(self.suspended).0))
+    }
+
+    pub(super) fn runs_for(&self, lease: &Lease) -> bool {
+        lease.countdown.expiry_in(self.promotion.number).is_some()
+    }
+
+    /// Starts the timer of a lease that has none.
+    pub(super) fn start(&mut self, id: LeaseId, lease: &mut Lease, expiry: Instant) {
+        lease.countdown = Countdown { promotion: self.promotion.number, ..Countdown::default() };
+        self.set_expiry(id, lease, expiry);
+    }
+
+    pub(super) fn set_expiry(&mut self, id: LeaseId, lease: &mut Lease, expiry: Instant) {
+        lease.countdown.expiry = expiry;
         self.expiries.set(id, expiry);
-        expiry
     }
 
     /// Schedules the next checkpoint of a lease, if it does not expire before.
@@ -164,13 +116,11 @@ impl LeaseTimers {
         self.checkpoints.remove(id);
     }
 
-    /// When expired leases can be reported next.
-    fn next_expiry(&self) -> Option<Instant> {
-        self.expiries.first().map(|at| at.max(self.next_scan))
-    }
-
     fn deadline(&self) -> Option<Instant> {
-        [self.next_expiry(), self.checkpoints.first()].into_iter().flatten().min()
+        let earliest = if self.scan_left > 0 { Instant(0) } else { self.next_scan };
+        let next_expiry = self.expiries.first().map(|at| at.max(earliest));
+        let next = [next_expiry, self.checkpoints.first()].into_iter().flatten().min();
+        next.map(|at| at.after(self.suspended))
     }
 }
 
@@ -178,111 +128,45 @@ impl Lessor {
     /// Whether this lessor is the primary one.
     #[must_use]
     pub fn is_primary(&self) -> bool {
-        self.clock.is_some()
-    }
-
-    /// Makes this lessor the primary one. Every lease gets the remaining time of its last
-    /// checkpoint, or else its full time to live, plus `extend` (the election timeout), during
-    /// which clients could not renew it.
-    ///
-    /// If there are many leases, their expiries are spread, so that no more expire per second than
-    /// can be revoked.
-    pub fn promote(&mut self, now: Instant, extend: Duration) {
-        for lease in self.leases.values_mut() {
-            let own = if mutant!(PromotionGivesNoTime) { 0 } else { lease.effective_ttl() };
-            lease.expiry = Some(now.after(extend).after(ttl_duration(own)));
-            lease.is_inherited = true;
-        }
-        if self.leases.len() >= LEASE_REVOKE_RATE {
-            self.spread(now);
-        }
-        let ends = self
-            .leases
-            .iter()
-            .map(|(id, lease)| (lease.expiry.expect("every lease was just given an end"), *id));
-        let long = |lease: &Lease| ttl_duration(lease.effective_ttl()) > LEASE_CHECKPOINT_INTERVAL;
-        let planned = self.leases.iter().filter(|(_, lease)| self.checkpoints && long(lease));
-        let planned = planned.map(|(id, _)| (now.after(LEASE_CHECKPOINT_INTERVAL), *id));
-        self.clock = Some(LeaseTimers {
-            expiries: TimerQueue::of(ends.collect()),
-            checkpoints: TimerQueue::of(planned.collect()),
-            next_scan: now,
-            retry: REQUEST_TIMEOUT_BASE + extend * 2,
-        });
-    }
-
-    /// Spreads the expiries as etcd does: within a window of one second, the first 750 leases keep
-    /// their expiry, and each further one is delayed by its share of a second. The window is
-    /// extended accordingly.
-    fn spread(&mut self, now: Instant) {
-        let left = |lease: &Lease| {
-            let expiry = lease.expiry.expect("only a primary moves expiries");
-            i64::try_from(expiry.since(now).as_nanos()).unwrap_or(i64::MAX)
-        };
-        let mut order: Vec<_> = self.leases.iter().map(|(id, l)| (left(l), *id)).collect();
-        order.sort_unstable();
-        let mut base = order.first().map_or(0, |(left, _)| *left);
-        let mut window = base.saturating_add(NANOS);
-        let mut count = 0;
-        for (left, id) in order {
-            if left > window {
-                (base, window, count) = (left, left.saturating_add(NANOS), 1);
-                continue;
-            }
-            count += 1;
-            if count <= SPREAD_RATE {
-                continue;
-            }
-            let delay = (NANOS * count / SPREAD_RATE - (left - base)).max(0);
-            window = base.saturating_add(delay);
-            let lease = self.leases.get_mut(&id).expect("the order was made from the leases");
-            lease.expiry = lease.expiry.map(|at| at.after(Duration::from_nanos(delay as u64)));
-        }
-    }
-
-    /// The time that each lease has left, if this lessor is the primary one.
-    pub(crate) fn remaining(&self, now: Instant) -> impl Iterator<Item = (LeaseId, Duration)> {
-        self.leases.iter().filter_map(move |(id, lease)| Some((*id, lease.expiry?.since(now))))
-    }
-
-    /// Shortens the leases that were not renewed since the promotion to these times, counted from `start`.
-    pub(crate) fn inherit(&mut self, start: Instant, remaining: &[(LeaseId, Duration)]) {
-        let Some(clock) = &mut self.clock else { return };
-        for (id, left) in remaining {
-            let expiry = if mutant!(HandoverEndsLeases) { start } else { start.after(*left) };
-            if let Some(lease) = self.leases.get_mut(id)
-                && lease.is_inherited
-                && Some(expiry) < lease.expiry
-            {
-                lease.expiry = Some(expiry);
-                clock.expiries.set(*id, expiry);
-            }
-        }
-    }
-
-    /// Extends the leases that were alive at `since`. The revocation of the others may be under way.
-    pub(crate) fn postpone(&mut self, since: Instant, by: Duration) {
-        let Some(clock) = &mut self.clock else { return };
-        for (id, lease) in &mut self.leases {
-            if let Some(expiry) = lease.expiry.as_mut().filter(|expiry| **expiry > since) {
-                *expiry = expiry.after(by);
-                clock.expiries.set(*id, *expiry);
-            }
-        }
+        self.timers.is_some()
     }
 
     /// Ends the primary role: the leases do not expire until a lessor is promoted.
     pub fn demote(&mut self) {
-        self.clock = None;
-        for lease in self.leases.values_mut() {
-            lease.expiry = None;
-            lease.is_checkpoint_pending = false;
+        self.timers = None;
+    }
+
+    /// Whole seconds until a lease expires, truncated towards zero.
+    pub(super) fn seconds_left(&self, now: Instant, lease: &Lease) -> i64 {
+        let Some(timers) = &self.timers else { return FOREVER_SECONDS };
+        let (now, promotion) = (timers.lease_time(now), &timers.promotion);
+        let expiry = lease.countdown.expiry_in(promotion.number);
+        // Without a timer, the lease can still be renewed.
+        let expiry = expiry.unwrap_or_else(|| promotion.expiry_of(lease).max(now));
+        let seconds = |span: Duration| i64::try_from(span.as_secs()).unwrap_or(i64::MAX);
+        seconds(expiry.since(now)) - seconds(now.since(expiry))
+    }
+
+    /// The time that each lease has left, as far as its timer runs, among the first `max` leases.
+    pub(crate) fn remaining(&self, now: Instant, max: usize) -> Vec<(LeaseId, Duration)> {
+        let Some(timers) = &self.timers else { return Vec::new() };
+        let (now, promotion) = (timers.lease_time(now), timers.promotion.number);
+        let left = |(id, lease): &(LeaseId, Lease)| {
+            Some((*id, lease.countdown.expiry_in(promotion)?.since(now)))
+        };
+        self.leases.iter().take(max).filter_map(left).collect()
+    }
+
+    /// Takes a time in which the process did not run out of lease time.
+    pub(crate) fn postpone(&mut self, by: Duration) {
+        if let Some(timers) = &mut self.timers {
+            timers.suspended += by;
         }
     }
 
     /// Renews a lease.
     pub fn renew(&mut self, now: Instant, id: LeaseId) -> Renewal {
-        let Some(clock) = &mut self.clock else {
+        let Some(timers) = &mut self.timers else {
             if mutant!(FollowerRenews)
                 && let Some(lease) = self.leases.get(&id)
             {
@@ -293,74 +177,86 @@ impl Lessor {
         let Some(lease) = self.leases.get_mut(&id) else {
             return Renewal::Unknown;
         };
-        let expiry = lease.expiry.expect("a primary's leases all have an end");
+        let now = timers.lease_time(now);
+        let renewed = now.after(ttl_duration(lease.ttl));
+        if !timers.runs_for(lease) {
+            timers.start(id, lease, timers.promotion.expiry_of(lease).max(renewed));
+        }
+        let Countdown { expiry, is_checkpoint_pending, .. } = lease.countdown;
         if expiry <= now {
             return Renewal::Expired;
         }
-        if lease.remaining > 0 || lease.is_checkpoint_pending && !mutant!(CheckpointUndoesRenewal) {
+        if lease.remaining > 0 || is_checkpoint_pending && !mutant!(CheckpointUndoesRenewal) {
             // No checkpoint may come between the one that clears and the renewal.
-            if clock.checkpoints.contains(id) {
-                clock.checkpoints.set(id, now.after(LEASE_CHECKPOINT_INTERVAL));
+            if timers.checkpoints.contains(id) {
+                timers.checkpoints.set(id, now.after(LEASE_CHECKPOINT_INTERVAL));
             }
             return Renewal::Clear;
         }
-        lease.is_inherited = false;
+        lease.countdown.is_inherited = false;
         // The time that a promotion has added covers what a deposed leader may still promise.
-        if now.after(ttl_duration(lease.ttl)) > expiry && !mutant!(RenewsInName) {
-            lease.expiry = Some(clock.start(now, id, lease.ttl));
+        if renewed > expiry && !mutant!(RenewsInName) {
+            timers.set_expiry(id, lease, renewed);
         }
-        if self.checkpoints && !clock.checkpoints.contains(id) {
-            clock.plan_checkpoint(now, id, lease.ttl);
+        if self.checkpoints && !timers.checkpoints.contains(id) {
+            timers.plan_checkpoint(now, id, lease.ttl);
         }
         Renewal::Granted { ttl: lease.ttl }
     }
 
     /// The expired leases to revoke: at most `max` and at most half of etcd's revocation rate,
     /// every half second at most. A lease that still exists after etcd's request timeout is
-    /// returned again.
+    /// returned again. If the search for them takes several calls, [`deadline`](Lessor::deadline) is due.
     pub fn due(&mut self, now: Instant, max: usize) -> Vec<LeaseId> {
-        let mut due = Vec::new();
-        let Some(clock) = &mut self.clock else {
-            return due;
-        };
-        clock.expiries.reorder_postponed(now);
-        if clock.next_expiry().is_none_or(|at| at > now) {
-            return due;
+        let (mut due, mut moves_left) = (Vec::new(), LEASE_STEP_MAX);
+        let Some(timers) = &mut self.timers else { return due };
+        let now = timers.lease_time(now);
+        let mut front = timers.expiries.front(now, &mut moves_left);
+        if timers.scan_left == 0 && timers.next_scan <= now && matches!(front, Front::Due(_)) {
+            timers.next_scan = now.after(LEASE_EXPIRY_INTERVAL);
+            timers.scan_left = max.min(LEASE_REVOKE_RATE / 2);
         }
-        clock.next_scan = now.after(LEASE_EXPIRY_INTERVAL);
-        while due.len() < max.min(LEASE_REVOKE_RATE / 2) {
-            let Some(id) = clock.expiries.pop(now) else { break };
-            assert!(self.leases.contains_key(&id), "only leases that exist are waited for");
-            clock.expiries.set(id, now.after(clock.retry));
+        while let (Front::Due(id), 1..) = (&front, timers.scan_left) {
+            assert!(self.leases.get(id).is_some(), "only leases that exist are waited for");
+            timers.scan_left -= 1;
+            timers.expiries.remove(*id);
+            timers.expiries.set(*id, now.after(timers.retry));
             if !mutant!(NeverExpires) {
-                due.push(id);
+                due.push(*id);
             }
+            front = timers.expiries.front(now, &mut moves_left);
         }
+        if matches!(front, Front::Later) {
+            timers.scan_left = 0;
+        }
+        self.visits += (due.len() + LEASE_STEP_MAX - moves_left) as u64;
         due
     }
 
     /// The leases whose remaining seconds must be proposed, at most one batch. If more are due,
     /// [`deadline`](Lessor::deadline) is due, too.
     pub fn checkpoints_due(&mut self, now: Instant) -> Vec<(LeaseId, i64)> {
-        let mut due = Vec::new();
-        let Some(clock) = &mut self.clock else {
-            return due;
-        };
+        let (mut due, mut moves_left) = (Vec::new(), LEASE_STEP_MAX);
+        let Some(timers) = &mut self.timers else { return due };
+        let now = timers.lease_time(now);
         for _ in 0..LEASE_CHECKPOINT_BATCH_MAX {
-            let Some(id) = clock.checkpoints.pop(now) else { break };
+            let Front::Due(id) = timers.checkpoints.front(now, &mut moves_left) else { break };
+            timers.checkpoints.remove(id);
+            self.visits += 1;
             let lease = self.leases.get_mut(&id).expect("only leases that exist have timers");
-            let left = lease.expiry.expect("a primary's leases all have an end").since(now);
+            let left = lease.countdown.expiry.since(now);
             if left.is_zero() {
                 continue; // It is about to be revoked.
             }
             let seconds = left.as_secs() + u64::from(left.subsec_nanos() > 0);
             let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
-            clock.plan_checkpoint(now, id, seconds);
+            timers.plan_checkpoint(now, id, seconds);
             if seconds < lease.ttl {
-                lease.is_checkpoint_pending = true;
+                lease.countdown.is_checkpoint_pending = true;
                 due.push((id, seconds));
             }
         }
+        self.visits += (LEASE_STEP_MAX - moves_left) as u64;
         due
     }
 
@@ -370,7 +266,7 @@ impl Lessor {
         for (id, remaining) in checkpoint {
             if let Some(lease) = self.leases.get_mut(id) {
                 lease.remaining = *remaining;
-                lease.is_checkpoint_pending = false;
+                lease.countdown.is_checkpoint_pending = false;
             }
         }
     }
@@ -379,6 +275,6 @@ impl Lessor {
     /// leases were renewed, nothing may be due yet.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        self.clock.as_ref().and_then(LeaseTimers::deadline)
+        self.timers.as_ref().and_then(LeaseTimers::deadline)
     }
 }

@@ -4,6 +4,7 @@
 //! checkpoints and snapshots find the state before it.
 
 use super::chunk::Chunk;
+use super::leased::KeySet;
 use super::read_ahead::ReadWindow;
 use super::record;
 use super::store::Store;
@@ -13,10 +14,9 @@ use crate::command::{Command, Delete, Event, Keys, Op, Put, Refusal, Txn};
 use crate::limits::{STEP_BYTES_PER_KEY, STEP_KEYS};
 use crate::steps::Steps;
 use crate::types::LeaseId;
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use bytes::Bytes;
 
 /// A large write in progress.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ enum WriteTask {
     /// Deletes those of the keys that still exist.
     Delete(Keys, ReadWindow),
     /// Deletes the keys of a lease.
-    Remove(BTreeSet<Bytes>),
+    Remove(KeySet),
 }
 
 impl Store {
@@ -56,7 +56,7 @@ impl Store {
     }
 
     /// Begins to delete the keys of a lease.
-    pub(crate) fn begin_large_removal(&mut self, keys: BTreeSet<Bytes>) -> LargeWrite {
+    pub(crate) fn begin_large_removal(&mut self, keys: KeySet) -> LargeWrite {
         LargeWrite { tasks: [WriteTask::Remove(keys)].into(), ..self.copy_to_write() }
     }
 
@@ -170,8 +170,8 @@ impl LargeWrite {
         cost.max(1)
     }
 
-    fn remove_first(&mut self, mut keys: BTreeSet<Bytes>) -> usize {
-        let Some(key) = keys.pop_first() else { return 0 };
+    fn remove_first(&mut self, mut keys: KeySet) -> usize {
+        let Some((key, ())) = keys.pop_first() else { return 0 };
         let cost = cost_of(key.len());
         self.store.write_delete(&Delete { keys: Keys::One(key), prev_kv: false });
         self.tasks.push_front(WriteTask::Remove(keys));

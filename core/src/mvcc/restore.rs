@@ -2,10 +2,11 @@
 
 use super::compact::{CompactionQueue, UnfinishedCompaction, trim};
 use super::history::History;
+use super::leased::LeasedKeys;
 use super::read_ahead::ReadAhead;
 use super::state::State;
 use super::store::Store;
-use super::survey::{HistorySurvey, LeasedKeys};
+use super::survey::HistorySurvey;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -3,55 +3,26 @@
 
 use super::history::{ChunkChecksums, History, VersionRef};
 use super::leaf::Slot;
+use super::leased::LeasedKeys;
 use super::read_ahead::ReadAhead;
 use super::record;
 use super::runs::KeySorter;
 use super::sparse::Positions;
 use super::tree::Tree;
 use crate::types::{LeaseId, Revision};
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use bytes::Bytes;
-
-/// The keys of each lease, in the form in which a lessor keeps them.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LeasedKeys(pub(crate) BTreeMap<LeaseId, BTreeSet<Bytes>>);
 
 impl LeasedKeys {
-    pub(crate) fn take(&mut self, lease: LeaseId) -> BTreeSet<Bytes> {
-        self.0.remove(&lease).unwrap_or_default()
-    }
-
-    /// About the memory that a copy takes. It shares the keys themselves.
-    pub(super) fn copy_bytes(&self) -> u64 {
-        const KEY_OVERHEAD_BYTES: u64 = 100;
-        self.0.values().map(|keys| keys.len() as u64 * KEY_OVERHEAD_BYTES).sum()
-    }
-
-    fn insert(&mut self, lease: LeaseId, key: &[u8]) {
-        self.0.entry(lease).or_default().insert(Bytes::copy_from_slice(key));
-    }
-
-    fn attach(&mut self, version: VersionRef<'_>) {
+    fn attach_version(&mut self, version: VersionRef<'_>) {
         let fields = record::fields(version.record);
         if fields.lease != LeaseId::NONE && !version.link.tombstone {
-            self.insert(fields.lease, fields.key);
+            self.attach(fields.lease, fields.key);
         }
     }
 
-    fn detach(&mut self, version: VersionRef<'_>) {
+    fn detach_version(&mut self, version: VersionRef<'_>) {
         let fields = record::fields(version.record);
-        if let Some(keys) = self.0.get_mut(&fields.lease) {
-            keys.remove(fields.key);
-        }
-    }
-}
-
-impl FromIterator<(LeaseId, Bytes)> for LeasedKeys {
-    fn from_iter<I: IntoIterator<Item = (LeaseId, Bytes)>>(attached: I) -> LeasedKeys {
-        let mut all = LeasedKeys::default();
-        attached.into_iter().for_each(|(lease, key)| all.insert(lease, &key));
-        all
+        self.detach(fields.lease, fields.key);
     }
 }
 
@@ -93,7 +64,7 @@ impl HistorySurvey {
             }
             if !followed.contains(position) && !found.record.is_empty() {
                 keys.push(record::key_of(found.record), Slot { position, tombstone });
-                leased.attach(found);
+                leased.attach_version(found);
             }
             Ok(())
         })?;
@@ -110,8 +81,8 @@ fn index_newest(history: &History, keys: KeySorter<'_>, leased: &mut LeasedKeys)
     Tree::of_sorted(core::iter::from_fn(|| {
         let mut key = keys.next()?;
         while let Some(newer) = keys.next_if(|next| next.cmp_key(&key).is_eq()) {
-            leased.detach(version(key.slot));
-            leased.attach(version(newer.slot));
+            leased.detach_version(version(key.slot));
+            leased.attach_version(version(newer.slot));
             key = newer;
         }
         Some(key)
@@ -121,6 +92,7 @@ fn index_newest(history: &History, keys: KeySorter<'_>, leased: &mut LeasedKeys)
 #[cfg(test)]
 mod tests {
     use super::*;
+    use alloc::collections::BTreeMap;
     use proptest::prelude::*;
     use proptest::sample::select;
     use std::vec;
@@ -145,14 +117,14 @@ mod tests {
                 let position = history.append(Revision { main, sub: 0 }, tombstone, None, &fields);
                 model.insert(key, (Slot { position, tombstone }, lease));
             }
-            let mut survey = HistorySurvey::of(&history, i64::MAX, -1, None).expect("it is in order");
+            let survey = HistorySurvey::of(&history, i64::MAX, -1, None).expect("it is in order");
             prop_assert!(survey.tree.iter(&history, b"").eq(model.values().map(|(slot, _)| *slot)));
             for (key, (slot, _)) in &model {
                 prop_assert_eq!(survey.tree.get(&history, key), Some(*slot));
             }
             for id in [1, 2] {
                 let keys = model.iter().filter(|(_, (slot, lease))| *lease == id && !slot.tombstone);
-                prop_assert!(survey.leased.take(LeaseId(id)).iter().eq(keys.map(|(key, _)| key)));
+                prop_assert!(survey.leased.of(LeaseId(id)).eq(keys.map(|(key, _)| key)));
             }
         }
     }

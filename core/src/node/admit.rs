@@ -2,15 +2,16 @@
 
 use super::Node;
 use super::lease_waiters::LinearizableRequest;
+use super::long_work::{List, StateUse};
 use super::quota;
 use super::reads::{Purpose, ReadWaiter};
 use crate::auth::Request;
 use crate::command::{Command, Refusal, Reply};
 use crate::entry::{Payload, Proposal};
 use crate::input::{Input, Order};
-use crate::limits::{APPLY_LAG_MAX, ENTRY_BYTES_MAX, NAME_BYTES_MAX};
+use crate::limits::{APPLY_LAG_MAX, ENTRY_BYTES_MAX, NAME_BYTES_MAX, SMALL_REQUEST_KEYS};
 use crate::raft::{Body, ChangeStep, Message};
-use crate::types::{NodeId, Term, Ticket};
+use crate::types::{LeaseId, NodeId, Term, Ticket};
 use alloc::vec::Vec;
 
 impl Node {
@@ -84,7 +85,7 @@ impl Node {
             Input::StoreDamaged => self.on_store_damaged(),
             Input::Spilled(copy) => self.raft.spilled(copy.entries),
             Input::Persisted { mark } => self.raft.persisted(self.now, mark),
-            Input::Stored { mark, chunks } => self.on_checkpoint_stored(mark, &chunks),
+            Input::Stored { mark, chunks } => self.adopt_chunks(mark, chunks),
         }
     }
 
@@ -156,14 +157,8 @@ impl Node {
                 self.lease_waiters
                     .wait_for_committed(ticket, LinearizableRequest::TimeToLive { lease, keys });
             }
-            Order::Leases => {
-                let leases = self.state.lessor().list();
-                self.send_reply(ticket, Ok(Reply::Leases(leases)));
-            }
-            Order::Export => {
-                let state = self.checkpoint();
-                self.send_reply(ticket, Ok(Reply::Export(state)));
-            }
+            Order::Leases => self.make_list(ticket, List::Leases),
+            Order::Export => self.copy_state(StateUse::Export(ticket)),
             Order::MoveLeader { .. } | Order::HandOver => self.admit_transfer(ticket, &order),
             Order::Checkpoint => {
                 self.checkpoints.force(ticket, self.state.index());
@@ -198,15 +193,25 @@ impl Node {
             match request {
                 LinearizableRequest::Renew(lease) => self.renew_after_wait(ticket, lease),
                 LinearizableRequest::TimeToLive { lease, keys } => {
-                    let reply = if self.leadership.leads() && !self.raft.begins_term() {
-                        Ok(Reply::TimeToLive(self.state.lessor().life(self.now, lease, keys)))
-                    } else {
-                        Err(Refusal::NotLeader)
-                    };
-                    self.send_reply(ticket, reply);
+                    self.tell_life(ticket, lease, keys)
                 }
             }
         }
+    }
+
+    fn tell_life(&mut self, ticket: Ticket, lease: LeaseId, keys: bool) {
+        let lessor = self.state.lessor();
+        if !self.knows_lease_times() {
+            self.send_reply(ticket, Err(Refusal::NotLeader));
+        } else if keys && lessor.count_keys(lease) > SMALL_REQUEST_KEYS {
+            self.make_list(ticket, List::KeysOf(lease));
+        } else {
+            self.send_reply(ticket, Ok(Reply::TimeToLive(lessor.life(self.now, lease, keys))));
+        }
+    }
+
+    pub(super) fn knows_lease_times(&self) -> bool {
+        self.leadership.leads() && !self.raft.begins_term()
     }
 }
 

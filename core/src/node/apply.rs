@@ -113,7 +113,7 @@ impl Node {
             return;
         }
         assert!(!self.state.lessor().is_primary(), "a lease that has expired is not revived");
-        self.state.lease_timers().promote(self.now, self.config.election);
+        self.state.lease_timers().begin_promotion(self.now, self.config.election);
         self.inherit_lease_times();
         self.retry_read_round();
         self.update_cluster_version();

@@ -1,11 +1,11 @@
 //! The work beside the requests: compaction, defragmentation and checkpoints.
 
 use super::Node;
+use super::long_work::StateUse;
 use super::requests::InternalProposal;
 use crate::command::{Command, Reply};
 use crate::entry::{Entry, HardState};
 use crate::limits::{APPLY_MAX, COMPACT_MAX, SMALL_REQUEST_KEYS};
-use crate::mvcc::Chunk;
 use crate::note::Note;
 use crate::output::Output;
 use crate::storage::state::Checkpoint;
@@ -69,7 +69,7 @@ impl Node {
     /// The applied state, for a checkpoint or a snapshot.
     #[must_use]
     pub fn checkpoint(&self) -> Arc<Checkpoint> {
-        self.state.checkpoint(self.lineage(), self.raft.config().clone())
+        self.state.checkpoint(self.lineage(), self.raft.config().clone()).finish()
     }
 
     /// The hard state and the entries after the applied state; `None` unless the disk was given just those.
@@ -103,18 +103,20 @@ impl Node {
 
     /// Starts a checkpoint. It replaces one whose writing has not started.
     pub(super) fn checkpoint_now(&mut self) {
-        let index = self.state.index();
-        let mark = self.checkpoints.begin(index);
-        let checkpoint = self.checkpoint();
-        self.outbox.note(Note::CheckpointStarted { index });
-        self.outbox.push(Output::Store { mark, checkpoint });
+        let mark = self.begin_checkpoint();
+        self.copy_state(StateUse::Checkpoint(mark));
     }
 
-    /// Handles a durable checkpoint: its chunks may be served from the mapped file, and the log
-    /// before it may be compacted.
-    pub(super) fn on_checkpoint_stored(&mut self, mark: Mark, chunks: &[Chunk]) {
+    pub(super) fn begin_checkpoint(&mut self) -> Mark {
+        let index = self.state.index();
+        self.cancel_checkpoint_copy();
+        self.outbox.note(Note::CheckpointStarted { index });
+        self.checkpoints.begin(index)
+    }
+
+    /// Ends a durable checkpoint whose chunks are served from its files. The log before it may be compacted.
+    pub(super) fn on_checkpoint_stored(&mut self, mark: Mark) {
         if self.checkpoints.is_current(mark) {
-            self.state.adopt(chunks);
             self.state.release_lenders(self.raft.is_disk_full());
             if let Some(index) = self.checkpoints.take_unacknowledged() {
                 self.raft.acknowledge(self.now, index);

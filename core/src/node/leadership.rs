@@ -100,7 +100,7 @@ impl Leadership {
         let Some(times) = self.lease_times.take_if(|_| lessor.is_primary()) else { return };
         let is_next_term = times.term.0.checked_add(1) == Some(raft.term().0);
         if is_next_term && raft.leads() && !mutant!(HandoverRenewsLeases) {
-            lessor.inherit(start, &times.remaining);
+            lessor.inherit(start, times.remaining);
         }
     }
 }
@@ -114,8 +114,8 @@ pub(super) fn hand_over_leases(now: Instant, raft: &mut Raft, lessor: &Lessor) {
         _ => None,
     });
     let granted: BTreeSet<_> = granted.collect();
-    let remaining = lessor.remaining(now).filter(|(id, _)| !granted.contains(id));
-    let times = LeaseTimes { term, remaining: remaining.take(HANDED_LEASES_MAX).collect() };
+    let mut times = LeaseTimes { term, remaining: lessor.remaining(now, HANDED_LEASES_MAX) };
+    times.remaining.retain(|(id, _)| !granted.contains(id));
     if !times.remaining.is_empty() {
         raft.send_extension(successor, Extension::LeaseTimes(times));
     }

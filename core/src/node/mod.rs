@@ -35,6 +35,7 @@ mod apply;
 mod background;
 mod damage;
 mod health;
+mod long_work;
 mod members;
 mod next_change;
 mod proposals;
@@ -87,6 +88,7 @@ use incarnation::Incarnation;
 use leadership::Leadership;
 use lease_waiters::LeaseWaiters;
 use links::PeerLinks;
+use long_work::{LongWork, StateUse};
 use maintenance::Maintenance;
 use next_change::NextChange;
 use outbox::OutputQueue;
@@ -114,6 +116,9 @@ pub struct Node {
     quota: Quota,
     maintenance: Maintenance,
     checkpoints: CheckpointSchedule,
+    long_work: LongWork,
+    /// See [`work`](Node::work). The store and the lessor count their own.
+    work: u64,
     outbox: OutputQueue,
     /// Whether the last step has left committed entries for lack of time. They wait for the next poll or
     /// tick, so that the many inputs of one turn do not add up to a long one.
@@ -162,6 +167,8 @@ impl Node {
                     .with_expired(resources.expired_revision),
             ),
             checkpoints: CheckpointSchedule::new(state.index(), resources.is_disk_full),
+            long_work: LongWork::default(),
+            work: 0,
             is_apply_behind: false,
             config,
             now,
@@ -188,7 +195,10 @@ impl Node {
         self.now = now;
         self.raft.tick(now);
         self.review_if_due();
-        self.run_due_timers();
+        self.run_due_timers(is_first);
+        if is_first {
+            self.continue_long_work();
+        }
         if self.maintenance.take_turn(is_first, &self.state) {
             self.run_maintenance_step();
         }
@@ -244,6 +254,8 @@ impl Node {
         if self.can_apply()
             || self.held.can_release(&self.raft)
             || self.can_release_change()
+            || !self.long_work.is_idle()
+            || self.state.lessor().is_promoting()
             || self.maintenance.can_defragment(&self.state)
         {
             return Some(self.now);
@@ -324,6 +336,14 @@ impl Node {
         self.state.store().visits()
     }
 
+    /// The [`visits`](Node::visits), and the leases, chunks and requests that steps have gone through without being
+    /// asked for each of them. The simulator checks that no step adds more than a bound.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn work(&self) -> u64 {
+        self.visits() + self.state.lessor().visits + self.work
+    }
+
     /// The number of log entries in memory, including those kept for slow followers.
     #[must_use]
     pub fn log_entries(&self) -> u64 {
@@ -341,7 +361,9 @@ impl Node {
             while let Some(ready) = self.raft.poll() {
                 match ready {
                     Ready::Send { to, message } => match message.body {
-                        Body::Snapshot { .. } => self.send_snapshot(to, message.term),
+                        Body::Snapshot { .. } => {
+                            self.copy_state(StateUse::Snapshot { to, term: message.term })
+                        }
                         _ => self.outbox.push(Output::Send { to, message }),
                     },
                     Ready::Persist { mark, write } => {

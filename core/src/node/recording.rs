@@ -22,16 +22,17 @@ crate::code::code!(struct Node {
     maintenance,
     checkpoints,
     outbox,
-} with nothing in is_apply_behind);
+} with nothing in long_work, work, is_apply_behind);
 
 impl Node {
-    /// Whether the node can be recorded in its current state: all outputs were polled, no snapshot, large write
-    /// or defragmentation is in progress, and no request waits for a compaction.
+    /// Whether the node can be recorded in its current state: all outputs were polled, no snapshot, large write,
+    /// long list or defragmentation is in progress, and no request waits for a compaction.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         self.outbox.is_at_rest()
             && self.maintenance.is_at_rest()
             && self.lease_waiters.is_at_rest()
+            && self.long_work.is_idle()
             && !self.is_apply_behind
             && self.raft.is_polled()
             && self.state.is_at_rest()

@@ -107,8 +107,7 @@ impl PendingRequests {
                 self.tickets.open(now, ticket);
                 continue;
             }
-            let was_parked = self.parked.iter().any(|parked| parked.ticket == ticket);
-            let requester = self.release(ticket);
+            let (requester, was_parked) = (self.release(ticket), asked.is_parked);
             return Some(ExpiredRequest { ticket, requester, opened_at: asked.at, was_parked });
         }
         // Clients may retry for hours without a leader, so proposals do not stay after their tickets.
@@ -151,13 +150,13 @@ impl PendingRequests {
         match self.retry.submit(now, Payload::Command(proposal.clone()), raft) {
             Ok(term) => self.retry.track_in_flight(ticket, term, Payload::Command(proposal)),
             // etcd waits here until a leader is known or the request times out.
-            Err(Refusal::NoLeader) => self.parked.push_back(proposal),
+            Err(Refusal::NoLeader) => self.park(proposal),
             // The next leader gets the proposal, or this member if the transfer fails.
-            Err(_) if raft.hands_over() => self.parked.push_back(proposal),
+            Err(_) if raft.hands_over() => self.park(proposal),
             // A removed leader accepts no proposals. Publishing is retried until it succeeds: an
             // immediate retry would loop forever, so it waits for the next leader.
             Err(_) if self.own.get(&ticket) == Some(&InternalProposal::Publish) => {
-                self.parked.push_back(proposal)
+                self.park(proposal)
             }
             Err(refusal) => return Err(refusal),
         }
@@ -166,6 +165,7 @@ impl PendingRequests {
 
     /// Queues a proposal for [`take_parked`](PendingRequests::take_parked).
     pub(super) fn park(&mut self, proposal: Proposal) {
+        self.tickets.set_parked(proposal.ticket, true);
         self.parked.push_back(proposal);
     }
 
@@ -183,6 +183,7 @@ impl PendingRequests {
     }
 
     pub(super) fn take_parked(&mut self) -> VecDeque<Proposal> {
+        self.parked.iter().for_each(|it| self.tickets.set_parked(it.ticket, false));
         core::mem::take(&mut self.parked)
     }
 

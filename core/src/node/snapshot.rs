@@ -1,7 +1,6 @@
-//! Sending and installing snapshots.
+//! Installing snapshots.
 //!
-//! A leader takes the snapshot when raft asks for it, so that index and state agree. A follower
-//! installs a snapshot in memory at once, and acknowledges it to the leader when it is durable.
+//! A follower installs a snapshot in memory at once, and acknowledges it to the leader when it is durable.
 
 use super::{Node, Restored, start};
 use crate::note::Note;
@@ -16,16 +15,6 @@ impl Node {
     #[must_use]
     pub fn lineage(&self) -> u64 {
         self.checkpoints.lineage()
-    }
-
-    /// Sends a snapshot to a peer that needs entries which the log no longer holds.
-    pub(super) fn send_snapshot(&mut self, to: NodeId, term: Term) {
-        let state = self.checkpoint();
-        // Raft's message names the state at an earlier moment; the message that is sent describes
-        // this one.
-        let (index, at, config) = (state.index, state.term, Box::new(state.config.clone()));
-        let message = Message { term, body: Body::Snapshot { index, term: at, config } };
-        self.outbox.push(Output::SendState { to, message, state });
     }
 
     /// A snapshot arrived. If raft accepts it, it is installed within this step: later inputs of the
@@ -59,7 +48,9 @@ impl Node {
         self.incarnation.truncate(index);
         self.requests.on_snapshot_installed();
         self.checkpoints.on_snapshot_installed(index);
-        self.checkpoint_now();
+        // The planner must know the new state before it gets the entries that follow it.
+        let mark = self.begin_checkpoint();
+        self.outbox.push(Output::Store { mark, checkpoint: self.checkpoint() });
         if mutant!(AcksStateAtOnce) {
             self.raft.acknowledge(self.now, index);
         }

@@ -22,9 +22,11 @@ crate::code::code!(struct PendingTickets { timeout, open, queue });
 pub(super) struct PendingTicket {
     /// When the request arrived.
     pub(super) at: Instant,
+    /// Whether its proposal waits for a leader.
+    pub(super) is_parked: bool,
 }
 
-crate::code::code!(struct PendingTicket { at });
+crate::code::code!(struct PendingTicket { at, is_parked });
 
 impl PendingTickets {
     /// Creates an empty set whose tickets expire after `timeout`.
@@ -33,7 +35,7 @@ impl PendingTickets {
     }
 
     pub(super) fn open(&mut self, now: Instant, ticket: Ticket) {
-        let before = self.open.insert(ticket, PendingTicket { at: now });
+        let before = self.open.insert(ticket, PendingTicket { at: now, is_parked: false });
         assert!(before.is_none(), "ticket {ticket:?} is open already");
         self.queue.push_back((now.after(self.timeout), ticket));
     }
@@ -49,6 +51,12 @@ impl PendingTickets {
 
     pub(super) fn is_open(&self, ticket: Ticket) -> bool {
         self.open.contains_key(&ticket)
+    }
+
+    pub(super) fn set_parked(&mut self, ticket: Ticket, is_parked: bool) {
+        if let Some(pending) = self.open.get_mut(&ticket) {
+            pending.is_parked = is_parked;
+        }
     }
 
     /// When a ticket was opened, if it is open.

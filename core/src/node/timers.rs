@@ -4,7 +4,7 @@ use super::Node;
 use super::reads::RETRY;
 use super::requests::{ExpiredRequest, InternalProposal};
 use crate::command::{Command, Refusal};
-use crate::limits::LEASE_REVOKE_RATE;
+use crate::limits::{EXPIRE_MAX, LEASE_REVOKE_RATE};
 use crate::note::Note;
 use crate::types::{Instant, NodeId};
 use alloc::vec::Vec;
@@ -15,15 +15,18 @@ impl Node {
         let is_timely = self.raft.review_deadline().is_some();
         if now >= self.now.after(self.config.election) && is_timely && !mutant!(PauseExpiresLeases)
         {
-            self.state.lease_timers().postpone(self.now, now.since(self.now));
+            self.state.lease_timers().postpone(now.since(self.now));
         }
     }
 
-    /// Runs all timers that are due.
-    pub(super) fn run_due_timers(&mut self) {
-        self.expire_tickets();
+    /// Runs the timers that are due. Those of which many can be due at once get a step with the first of the inputs
+    /// that come together.
+    pub(super) fn run_due_timers(&mut self, is_first: bool) {
+        if is_first {
+            self.expire_tickets();
+        }
         self.retry_reads();
-        if self.raft.leads() || mutant!(OldLeaderExpires) {
+        if is_first && (self.raft.leads() || mutant!(OldLeaderExpires)) {
             self.expire_leases();
         }
         let revision = self.state.store().revision();
@@ -39,9 +42,11 @@ impl Node {
 
     fn expire_tickets(&mut self) {
         // As in etcd, the timeout ends when a compaction is applied. Its work takes as long as it takes.
-        while let Some(expired) = self.requests.expire(self.now, |ticket| {
-            self.state.store().compacting() && self.maintenance.is_waiting(ticket)
-        }) {
+        for _ in 0..EXPIRE_MAX {
+            let is_exempt =
+                |ticket| self.state.store().compacting() && self.maintenance.is_waiting(ticket);
+            let Some(expired) = self.requests.expire(self.now, is_exempt) else { return };
+            self.work += 1;
             let refusal = self.timeout_refusal(&expired);
             self.leadership.forget(expired.ticket);
             self.maintenance.forget(expired.ticket);

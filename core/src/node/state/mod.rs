@@ -15,6 +15,7 @@ use crate::members::Cluster;
 use crate::mvcc::{Chunk, Compaction, Operations, ReadAhead, Store};
 use crate::output::{Batch, Output};
 use crate::raft::Configuration;
+use crate::steps::Steps;
 use crate::storage::state::Checkpoint;
 use crate::types::{Index, Term};
 use crate::view::View;
@@ -191,22 +192,29 @@ impl StateMachine {
         }
     }
 
-    pub(super) fn checkpoint(&self, lineage: u64, config: Configuration) -> Arc<Checkpoint> {
+    pub(super) fn checkpoint(&self, lineage: u64, config: Configuration) -> Steps<Arc<Checkpoint>> {
         let index = match self.applied.0 {
             index if mutant!(CheckpointBehind) => index.prev(),
             index if mutant!(CheckpointAhead) => index.next(),
             index => index,
         };
-        Arc::new(Checkpoint {
+        let leases = self.lessor.view();
+        let mut state = Checkpoint {
             index,
             term: self.applied.1,
             lineage,
             kv: self.store.view(),
-            leases: if mutant!(CheckpointLosesLeases) { Vec::new() } else { self.lessor.records() },
+            leases: Vec::new(),
             alarms: Arc::clone(self.alarms.all()),
             cluster: Arc::clone(&self.cluster),
             auth: Arc::clone(&self.auth),
             config,
+        };
+        Steps::of(async move |mut pace| {
+            if !mutant!(CheckpointLosesLeases) {
+                state.leases = leases.records(&mut pace).await;
+            }
+            Arc::new(state)
         })
     }
 

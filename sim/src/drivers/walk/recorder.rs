@@ -63,18 +63,19 @@ impl RecordedNode {
         if let Some((scribe, recording, _)) = &mut self.recording {
             scribe.step(&self.node, now, &input, recording.inputs());
         }
-        let (lineage, visits, applied) = self.progress();
+        let (lineage, visits, work, applied) = self.progress();
         self.node.step(now, input);
         // A snapshot brings its own count.
-        if let (same, more_visits, more_applied) = self.progress()
+        if let (same, more_visits, more_work, more_applied) = self.progress()
             && same == lineage
         {
-            self.work.add_step(more_visits - visits, more_applied - applied);
+            self.work.visits += more_visits - visits;
+            self.work.add_step(more_work - work, more_applied - applied);
         }
     }
 
-    fn progress(&self) -> (u64, u64, u64) {
-        (self.node.lineage(), self.node.visits(), self.node.status().applied.0)
+    fn progress(&self) -> (u64, u64, u64, u64) {
+        (self.node.lineage(), self.node.visits(), self.node.work(), self.node.status().applied.0)
     }
 
     pub(super) fn poll(&mut self) -> Option<Output> {

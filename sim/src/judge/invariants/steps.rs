@@ -1,5 +1,6 @@
-//! No long step: whatever a request is about, one step of a node reads and writes a bounded number of versions,
-//! besides a few for each entry that it applies. Otherwise heartbeats would wait for it.
+//! No long step: whatever a request is about, and whatever ends, expires or is promoted, one step of a node goes
+//! through a bounded number of versions, leases, chunks and requests, besides a few for each entry that it applies.
+//! Otherwise heartbeats would wait for it.
 
 use super::Violation;
 use keel_core::limits::{COMPACT_MAX, SMALL_REQUEST_KEYS, STEP_KEYS};
@@ -12,17 +13,16 @@ const VISITS_PER_KEY: u64 = 8;
 pub struct TurnWork {
     /// The versions that all of them have visited.
     pub visits: u64,
-    /// Those of the step that was furthest above its bound, and that bound.
+    /// The work of the step that was furthest above its bound, and that bound.
     excess: Option<(u64, u64)>,
 }
 
 impl TurnWork {
     /// Adds a step that has applied so many entries.
-    pub fn add_step(&mut self, visits: u64, entries: u64) {
-        self.visits += visits;
+    pub fn add_step(&mut self, work: u64, entries: u64) {
         let most =
             VISITS_PER_KEY * ((STEP_KEYS + COMPACT_MAX) as u64 + entries * SMALL_REQUEST_KEYS);
-        self.excess = self.excess.max((visits > most).then_some((visits, most)));
+        self.excess = self.excess.max((work > most).then_some((work, most)));
     }
 
     /// Excuses the turn: its node has built the response to a write of any size, which a server reads in
@@ -37,8 +37,8 @@ impl TurnWork {
     ///
     /// If one was too long.
     pub fn check(&self, name: &str) -> Result<(), Violation> {
-        let Some((visits, most)) = self.excess else { return Ok(()) };
-        let what = format!("a step of {name} visits {visits} versions, more than {most}");
+        let Some((work, most)) = self.excess else { return Ok(()) };
+        let what = format!("a step of {name} visits {work} items, more than {most}");
         Err(Violation::new("short-steps", what))
     }
 }
