@@ -3,17 +3,20 @@
 use allocation_counter::{measure, opt_out};
 use bytes::Bytes;
 use keel_core::command::{Delete, Put};
+use keel_core::disk::Lane;
 use keel_core::disk_budget::FreeSpace;
-use keel_core::mvcc::{Chunk, Import, RestoredStore, Store};
+use keel_core::lease::Lessor;
+use keel_core::mvcc::{Chunk, Compaction, Import, RestoredStore, Store};
 use keel_core::node::{Restored, idle_config, still, still_for_check};
 use keel_core::raft::{Body, Configuration, Message};
 use keel_core::rng::Rng;
-use keel_core::state::{LeaseRecord, StateEncoder};
+use keel_core::state::{Checkpoint, LeaseRecord, StateEncoder};
 use keel_core::{
-    Boot, Command, Entry, HardState, Index, Input, Instant, Keys, LeaseId, Node, NodeId, Output,
-    Payload, Planner, Proposal, RawEntry, Resources, SpillBatch, Term, Ticket,
+    Boot, Command, Entry, HardState, Index, Input, Instant, Keys, LeaseId, Mark, Node, NodeId,
+    Output, Payload, Planner, Proposal, RawEntry, Resources, SpillBatch, Term, Ticket, Write,
 };
 use std::sync::Arc;
+use std::time::Duration;
 
 const BUDGET: usize = 512 * 1024;
 const KEY_BYTES: usize = 128;
@@ -195,6 +198,73 @@ fn a_start_takes_at_most_a_second_index() {
             heap.bytes_max - heap.bytes_current.cast_unsigned()
         });
     }
+}
+
+/// What a member keeps for a store in which one version of each chunk has stayed. `fill` writes the next chunk.
+fn aged(chunks: u64, fill: impl Fn(&mut Store, u64)) -> u64 {
+    let mut kept = None;
+    let heap = measure(|| {
+        let (mut store, mut planner) = (Store::new(), Planner::create(Default::default()));
+        for nth in 0..chunks {
+            fill(&mut store, nth);
+            store.take_events();
+            if nth % 16 == 15 {
+                store.compact(store.revision()).expect("it is a new revision");
+                while store.compact_step(usize::MAX) != Compaction::Idle {}
+            }
+        }
+        let empty = still(ME, 0, boot(files(0, LeaseId::NONE, 0), None));
+        let hard = Some(HardState { term: Term(1), ..HardState::default() });
+        planner.persist(Mark(1), Write { hard, ..Write::default() });
+        planner.store(Mark(1), Arc::new(Checkpoint { kv: store.view(), ..(*empty).clone() }));
+        let mut is_stored = false;
+        while let Some(plan) = planner.poll(Lane::Log).or_else(|| planner.poll(Lane::Bulk)) {
+            is_stored |= planner.done(plan.id).stored.is_some();
+        }
+        assert!(is_stored);
+        for chunk in store.view().chunks() {
+            store.adopt(&Chunk { bytes: mapped([&*chunk.bytes]), ..chunk });
+        }
+        assert!(store.usage().keys >= chunks);
+        kept = Some((store, planner));
+    });
+    heap.bytes_current.cast_unsigned()
+}
+
+#[test]
+fn a_key_that_stays_among_others_that_change_or_go_takes_little() {
+    /// Its place in the index, and its chunk's in the tables of the store and the planner.
+    const LONE_KEY_BYTES: u64 = 205;
+    fn put(store: &mut Store, key: String) {
+        store.put(&Put { key: key.into(), ..Put::default() }, &|_| true).expect("a plain put");
+    }
+    let among_overwritten = |store: &mut Store, nth| {
+        put(store, format!("/cold/{nth:06}"));
+        (0..63).for_each(|_| put(store, "/hot".into()));
+    };
+    let in_a_queue = |store: &mut Store, nth| {
+        (0..64).for_each(|job| put(store, format!("/jobs/{nth:06}/{job:02}")));
+        let [from, to] = ["01", "99"].map(|job| format!("/jobs/{nth:06}/{job}").into());
+        store.delete(&Delete { keys: Keys::Span { from, to }, prev_kv: false });
+    };
+    assert_growth(LONE_KEY_BYTES, |keys| aged(keys, among_overwritten));
+    assert_growth(LONE_KEY_BYTES, |keys| aged(keys, in_a_queue));
+}
+
+#[test]
+fn a_lease_with_a_key_takes_little_also_on_the_leader() {
+    const LEASE_BYTES: u64 = 130;
+    assert_growth(LEASE_BYTES + KEY_BYTES as u64, |leases| {
+        let mut lessor = Lessor::new(1, false);
+        lessor.promote(Instant(0), Duration::ZERO);
+        let heap = measure(|| {
+            for id in (1..=leases.cast_signed()).map(LeaseId) {
+                lessor.grant(Instant(0), id, 60).expect("it is new");
+                lessor.attach(id, &[0; KEY_BYTES]);
+            }
+        });
+        heap.bytes_current.cast_unsigned()
+    });
 }
 
 #[test]

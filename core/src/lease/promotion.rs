@@ -22,6 +22,8 @@ const SPREAD_RATE: i64 = (LEASE_REVOKE_RATE * 3 / 4) as i64;
 pub(super) struct Promotion {
     /// How many promotions this lessor has had. A countdown of an earlier one means nothing.
     pub(super) number: u32,
+    /// The number of the first promotion since the last demotion. The checkpoints proposed since may still be applied.
+    pub(super) primary_since: u32,
     at: Instant,
     /// The time that each lease gets on top of its own.
     extend: Duration,
@@ -35,7 +37,7 @@ pub(super) struct Promotion {
     handed: (Instant, Vec<(LeaseId, Duration)>),
 }
 
-crate::code::code!(struct Promotion { number, at, extend, unsorted, sorted, spread, handed });
+crate::code::code!(struct Promotion { number, primary_since, at, extend, unsorted, sorted, spread, handed });
 
 impl Promotion {
     /// The expiry of a lease that has not been renewed, spread or handed over.
@@ -99,6 +101,10 @@ impl Lessor {
         self.promotions += 1;
         let promotion = Promotion {
             number: self.promotions,
+            primary_since: self
+                .timers
+                .as_ref()
+                .map_or(self.promotions, |it| it.promotion.primary_since),
             at: now,
             extend,
             unsorted: Some(LeaseId(i64::MIN)),

@@ -94,7 +94,9 @@ impl LeaseTimers {
 
     /// Starts the timer of a lease that has none.
     pub(super) fn start(&mut self, id: LeaseId, lease: &mut Lease, expiry: Instant) {
-        lease.countdown = Countdown { promotion: self.promotion.number, ..Countdown::default() };
+        let countdown = &mut lease.countdown;
+        countdown.is_checkpoint_pending &= countdown.promotion >= self.promotion.primary_since;
+        (countdown.promotion, countdown.is_inherited) = (self.promotion.number, false);
         self.set_expiry(id, lease, expiry);
     }
 

@@ -28,7 +28,7 @@ pub(super) struct KeyLending {
     first_borrower: Option<u64>,
 }
 
-/// Mapped chunks by number. They outlast a compaction, which may keep a tombstone and remove what it deletes.
+/// Chunks by number, of which the mapped ones lend. They outlast a compaction, which may keep a tombstone and remove what it deletes.
 #[derive(Debug)]
 struct Lenders {
     chunks: SparseMap<ChunkRecords>,
@@ -58,11 +58,7 @@ impl Store {
     pub(crate) fn lend_keys(&mut self) {
         let (history, read_ahead) = (&self.state.history, self.state.read_ahead);
         self.lending.offer.get_or_insert_with(|| {
-            let mut chunks = SparseMap::default();
-            for (number, records) in history.records_from(0).filter(|(_, it)| it.is_mapped()) {
-                chunks.get_or_insert(number, || records.clone());
-            }
-            (Arc::new(Lenders { chunks, read_ahead }), history.sealed())
+            (Arc::new(Lenders { chunks: history.share_chunks(), read_ahead }), history.sealed())
         });
     }
 
@@ -106,6 +102,10 @@ impl KeyLending {
 }
 
 impl Lenders {
+    fn is_mapped(&self, at: u64) -> bool {
+        self.chunks.get(at / CHUNK_POSITIONS).is_some_and(ChunkRecords::is_mapped)
+    }
+
     /// The version at a position, with its header.
     fn get(&self, at: u64) -> Option<&[u8]> {
         self.chunks.get(at / CHUNK_POSITIONS)?.get(slot(at))
@@ -128,7 +128,8 @@ impl BorrowingBody {
         for (nth, at) in (first_position..).take(SLOTS).enumerate() {
             let mut own = records.get(slot(at)).unwrap_or_default();
             let record = RecordLink::skip(own);
-            let deleted = deleted_by(at, own).and_then(|at| lenders.get(at));
+            let deleted = deleted_by(at, own).filter(|at| lenders.is_mapped(*at));
+            let deleted = deleted.and_then(|at| lenders.get(at));
             if deleted.is_some_and(|it| RecordLink::skip(it).starts_with(record)) {
                 borrowers |= 1 << nth;
                 borrowed_lens[nth] = u32::try_from(record.len()).ok()?;

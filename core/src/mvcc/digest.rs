@@ -7,6 +7,7 @@ use super::chunk::{ChunkRecords, RecordLink, set_bits};
 use super::crc32c::{Crc32c, combine};
 use crate::code::{Code, Reader, Writer};
 use crate::limits::PAGE;
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -83,9 +84,15 @@ pub(super) struct ChunkDigest {
     /// The slots of these versions.
     pub(super) covered: u64,
     pub(super) whole: PartialHash,
+    /// `None` if the whole is one span, as it is for the few versions that an old chunk has left.
+    spans: Option<Arc<Spans>>,
+}
+
+#[derive(Debug)]
+struct Spans {
     /// The last slot of each span.
     ends: u64,
-    spans: Arc<[PartialHash]>,
+    hashes: Box<[PartialHash]>,
 }
 
 impl ChunkDigest {
@@ -130,18 +137,25 @@ impl ChunkDigest {
     fn from_spans(mut spans: Vec<(u64, PartialHash)>) -> ChunkDigest {
         spans.retain(|(slots, _)| *slots != 0);
         let hashes = spans.iter().map(|(_, hash)| *hash);
+        let ends = spans.iter().fold(0, |all, (slots, _)| all | 1 << slots.ilog2());
         ChunkDigest {
             covered: spans.iter().fold(0, |all, (slots, _)| all | slots),
             whole: hashes.clone().reduce(PartialHash::followed_by).unwrap_or_default(),
-            ends: spans.iter().fold(0, |all, (slots, _)| all | 1 << slots.ilog2()),
-            spans: hashes.collect(),
+            spans: (spans.len() > 1).then(|| Arc::new(Spans { ends, hashes: hashes.collect() })),
         }
     }
 
     /// The slots and the hash of each span.
     fn spans(&self) -> impl Iterator<Item = (u64, PartialHash)> {
         let mut rest = self.covered;
-        set_bits(self.ends).zip(&*self.spans).map(move |(end, hash)| {
+        let (ends, hashes) = match &self.spans {
+            Some(spans) => (spans.ends, &*spans.hashes),
+            None => (
+                rest.checked_ilog2().map_or(0, |last| 1 << last),
+                core::slice::from_ref(&self.whole),
+            ),
+        };
+        set_bits(ends).zip(hashes).map(move |(end, hash)| {
             let slots = rest & (u64::MAX >> (u64::BITS - 1 - end));
             rest &= !slots;
             (slots, *hash)

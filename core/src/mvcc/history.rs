@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   chunks   by number: up to 64 records each; packed, or a slice of a mapped file
-//!   live     by number: a bit for each record. Apart, so that marking one dead copies no references
+//!   dead     by number: a bit for each dead record. Apart, so that marking one copies no references
 //!   tail     the newest chunk: one allocation per record
 //! ```
 //!
@@ -57,8 +57,8 @@ const DAMAGED_CHUNK: &str = "a chunk of the history is damaged";
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
     chunks: SparseMap<ChunkRecords>,
-    /// The live records of each of these chunks; never none.
-    live: SparseMap<u64>,
+    /// The dead records of those chunks that have any. Each chunk also has a live one.
+    dead: SparseMap<u64>,
     /// For chunks up to the compacted revision: what they add to the next compaction's hash.
     digests: SparseMap<ChunkDigest>,
     /// The chunks of which at least half of the bytes are dead.
@@ -190,8 +190,8 @@ impl History {
             let record = if alive { self.tail.records.get(slot as usize) } else { None };
             return record.map(|record| (self.tail.base, record.as_ref()));
         }
-        let (live, records) = (self.live.get(chunk)?, self.chunks.get(chunk)?);
-        records.get(slot).filter(|_| live & 1 << slot != 0).map(|raw| (records.base, raw))
+        let records = self.chunks.get(chunk).filter(|_| self.dead_slots(chunk) & 1 << slot == 0)?;
+        records.get(slot).map(|raw| (records.base, raw))
     }
 
     /// Whether a position has a live version. Its bytes are not read.
@@ -204,8 +204,13 @@ impl History {
         if chunk == self.sealed {
             self.tail.live
         } else {
-            self.live.get(chunk).copied().unwrap_or(0)
+            self.chunks.get(chunk).map_or(0, |records| records.present & !self.dead_slots(chunk))
         }
+    }
+
+    /// A bit for each dead version that a sealed chunk still has.
+    pub(super) fn dead_slots(&self, chunk: u64) -> u64 {
+        self.dead.get(chunk).copied().unwrap_or(0)
     }
 
     /// The size of the records of an existing chunk or the tail.
@@ -242,8 +247,8 @@ impl History {
         if first < self.sealed {
             // If the first chunk has none left, the next one has.
             for from in [first, first + 1] {
-                let Some((chunk, live)) = self.live.first_from(from) else { break };
-                if let Some(at) = lowest(chunk, *live) {
+                let Some((chunk, records)) = self.chunks.first_from(from) else { break };
+                if let Some(at) = lowest(chunk, records.present & !self.dead_slots(chunk)) {
                     return Some(at);
                 }
             }
@@ -320,8 +325,10 @@ impl History {
     }
 
     fn push_chunk(&mut self, records: ChunkRecords, live: u64) {
+        if records.present != live {
+            self.dead.get_or_insert(self.sealed, || records.present & !live);
+        }
         self.chunks.get_or_insert(self.sealed, || records);
-        self.live.get_or_insert(self.sealed, || live);
         self.sealed += 1;
         if live == 0 {
             self.rewrite_chunk(self.sealed - 1, ChunkRecords::copy_live);
@@ -350,9 +357,8 @@ impl History {
             self.tail.checksum = PrefixChecksum::default();
             return;
         }
-        let live = self.live.get_mut(chunk).expect("the record was found above");
-        *live &= !bit;
-        match *live {
+        *self.dead.get_or_insert(chunk, || 0) |= bit;
+        match self.live_slots(chunk) {
             0 => self.rewrite_chunk(chunk, ChunkRecords::copy_live),
             _ => self.note_if_half_dead(chunk),
         }
@@ -387,7 +393,7 @@ impl History {
     /// Rewrites up to `max` chunks, from `first` on, if more than a little of them is dead. Returns
     /// the next chunk, or `None` after the last one.
     pub(super) fn rewrite_chunks_from(&mut self, first: u64, max: u64) -> Option<u64> {
-        let mut next = self.live.first_from(first).map(|(chunk, _)| chunk);
+        let mut next = self.chunks.first_from(first).map(|(chunk, _)| chunk);
         let limit = self.rewritten_bytes + STEP_REWRITE_BYTES;
         for _ in 0..max {
             let chunk = next?;
@@ -397,7 +403,7 @@ impl History {
             // Many chunks may be rewritten at once, so their records are not copied here. The
             // checkpoint that follows copies them anyway.
             self.rewrite_chunk_if_dead(chunk, DEFRAGMENT_FRACTION, ChunkRecords::share_live);
-            next = self.live.first_from(chunk + 1).map(|(chunk, _)| chunk);
+            next = self.chunks.first_from(chunk + 1).map(|(chunk, _)| chunk);
         }
         next
     }
@@ -415,23 +421,21 @@ impl History {
     }
 
     fn has_dead_fraction(&self, chunk: u64, parts: u64) -> bool {
-        let found = self.chunks.get(chunk).zip(self.live.get(chunk));
-        found.is_some_and(|(records, live)| records.has_dead_fraction(*live, parts))
+        let found = self.dead.get(chunk).zip(self.chunks.get(chunk));
+        found.is_some_and(|(dead, records)| records.has_dead_fraction(!dead, parts))
     }
 
     /// Rewrites a sealed chunk with only its live records, or removes it if it has none. A damaged one
     /// stays as it is, since its copy would get a valid checksum.
     fn rewrite_chunk(&mut self, chunk: u64, keep: fn(&ChunkRecords, u64) -> ChunkRecords) {
-        let (Some(records), Some(&live)) = (self.chunks.get_mut(chunk), self.live.get(chunk))
-        else {
-            return;
-        };
+        let live = self.live_slots(chunk);
+        let Some(records) = self.chunks.get_mut(chunk) else { return };
         self.half_dead.remove(chunk);
         let before = records.weight() as u64;
         if live == 0 {
             self.total_bytes -= before;
             self.chunks.remove(chunk);
-            self.live.remove(chunk);
+            self.dead.remove(chunk);
             self.digests.remove(chunk);
             return;
         }
@@ -441,6 +445,7 @@ impl History {
             return;
         }
         *records = keep(records, live);
+        self.dead.remove(chunk);
         self.total_bytes = self.total_bytes - before + records.weight() as u64;
     }
 
@@ -565,6 +570,11 @@ impl History {
         self.chunks.iter_from(first)
     }
 
+    /// The sealed chunks as they are now. The copy shares the table.
+    pub(super) fn share_chunks(&self) -> SparseMap<ChunkRecords> {
+        self.chunks.clone()
+    }
+
     pub(super) fn set_borrowing(&mut self, chunk: u64, body: BorrowingBody) {
         self.chunks.get_mut(chunk).expect("the body was made from it").set_borrowing(body);
     }
@@ -585,8 +595,7 @@ impl History {
 
     /// The sealed chunks with their numbers and the bits of their live records.
     fn sealed_chunks(&self) -> impl Iterator<Item = (u64, &ChunkRecords, u64)> {
-        let both = self.chunks.iter_from(0).zip(self.live.iter_from(0));
-        both.map(|((number, records), (_, live))| (number, records, *live))
+        self.chunks.iter_from(0).map(|(number, records)| (number, records, self.live_slots(number)))
     }
 
     /// The encoded tail. It starts with its chunk number, so that removed chunks before it are
@@ -601,20 +610,14 @@ impl History {
     /// The dead records in the chunks and the tail. For each chunk that has any, the list holds the
     /// chunk's number and the bits of its live records.
     pub(super) fn dead(&self) -> Bytes {
-        let mut out = Vec::new();
-        let mut push = |number: u64, live: u64| {
-            out.extend_from_slice(&number.to_le_bytes());
-            out.extend_from_slice(&live.to_le_bytes());
-        };
-        for (number, records, live) in self.sealed_chunks() {
-            if records.present != live {
-                push(number, live);
-            }
-        }
-        if self.tail.live.count_ones() as usize != self.tail.records.len() {
-            push(self.sealed, self.tail.live);
-        }
-        Bytes::from(out)
+        let sealed = self.dead.iter_from(0).map(|(number, _)| [number, self.live_slots(number)]);
+        sealed.chain(self.dead_in_tail()).flatten().flat_map(u64::to_le_bytes).collect()
+    }
+
+    /// The tail's entry in that list.
+    pub(super) fn dead_in_tail(&self) -> Option<[u64; 2]> {
+        let has_dead = self.tail.live.count_ones() as usize != self.tail.records.len();
+        has_dead.then_some([self.sealed, self.tail.live])
     }
 
     /// Marks the records as dead that [`History::dead`] listed.

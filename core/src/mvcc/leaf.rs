@@ -159,13 +159,17 @@ impl Leaf {
         right
     }
 
-    /// Drops all keys but these. Each key may have to come from the disk, so they are read only if a longer
-    /// prefix may tell equal heads apart.
+    /// Drops all keys but these.
     fn keep(&mut self, history: &History, kept: Range<usize>) {
         self.len = kept.len();
         self.heads.copy_within(kept.clone(), 0);
         self.slots.copy_within(kept, 0);
         self.live = self.live_before(self.len);
+        self.lengthen_prefix(history);
+    }
+
+    /// Each key may have to come from the disk, so they are read only if a longer prefix may tell equal heads apart.
+    fn lengthen_prefix(&mut self, history: &History) {
         let (heads, slots) = (&self.heads[..self.len], self.slots);
         let first_byte = |head: &u64| head.to_be_bytes()[0];
         if heads.windows(2).any(|pair| pair[0] == pair[1])
@@ -177,11 +181,14 @@ impl Leaf {
 
     /// Adds the keys of the next leaf to the right.
     pub(super) fn merge(&mut self, history: &History, right: &Leaf) {
-        let mut slots = [0; LEAF_KEYS_MAX];
-        slots[..self.len].copy_from_slice(&self.slots[..self.len]);
-        slots[self.len..self.len + right.len].copy_from_slice(&right.slots[..right.len]);
-        let len = self.len + right.len;
-        self.rebuild(history, &slots[..len]);
+        let mut right = right.clone();
+        self.shorten_prefix(&right.prefix);
+        right.shorten_prefix(&self.prefix);
+        let added = self.len..self.len + right.len;
+        self.heads[added.clone()].copy_from_slice(&right.heads[..right.len]);
+        self.slots[added].copy_from_slice(&right.slots[..right.len]);
+        (self.len, self.live) = (self.len + right.len, self.live + right.live);
+        self.lengthen_prefix(history);
     }
 
     /// Rebuilds the leaf from these slots, which must be in key order.

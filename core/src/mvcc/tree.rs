@@ -12,8 +12,9 @@ use alloc::vec::Vec;
 
 /// The maximum number of children of an inner node.
 const FANOUT: usize = 16;
-/// Two neighbouring leaves are merged if they hold at most this many keys together.
-const MERGED_MAX: usize = LEAF_KEYS_MAX / 2;
+/// Two neighbouring nodes are merged if they fill at most this many eighths of one together. So however keys are
+/// deleted, nodes stay nearly half full on average, and a node that was just split is not merged at once.
+const MERGED_EIGHTHS_MAX: usize = 7;
 
 /// The index. Clones share its data until one of them changes.
 #[derive(Clone, Debug)]
@@ -337,8 +338,11 @@ impl Inner {
         self.live[nth] = child.live();
         if child.is_empty() && self.len > 1 {
             self.drop_child(nth, nth.saturating_sub(1));
-        } else if nth + 1 < self.len {
-            self.merge(history, nth);
+        }
+        // The survivors of a queue lie to the left of the keys that go.
+        self.merge(history, nth);
+        if nth > 0 {
+            self.merge(history, nth - 1);
         }
     }
 
@@ -354,21 +358,37 @@ impl Inner {
         self.separators = Separators::from_slice(&separators);
     }
 
-    /// Merges two neighbouring leaves that are nearly empty.
+    /// Merges a child with the next one, if there is one and both are small enough.
     fn merge(&mut self, history: &History, nth: usize) {
-        let (Some(TreeNode::Leaf(left)), Some(TreeNode::Leaf(right))) =
-            (&self.children[nth], &self.children[nth + 1])
-        else {
-            return;
-        };
-        if left.len() + right.len() > MERGED_MAX {
-            return;
+        let fits = |len: usize, most: usize| len * 8 <= most * MERGED_EIGHTHS_MAX;
+        let Some([Some(left), Some(right)]) = self.children.get_mut(nth..nth + 2) else { return };
+        match (&mut *left, &*right) {
+            (TreeNode::Leaf(left), TreeNode::Leaf(right))
+                if fits(left.len() + right.len(), LEAF_KEYS_MAX) =>
+            {
+                Arc::make_mut(left).merge(history, right);
+            }
+            (TreeNode::Inner(left), TreeNode::Inner(right))
+                if fits(left.len + right.len, FANOUT) =>
+            {
+                Arc::make_mut(left).append(history, self.separators.get(nth), right);
+            }
+            _ => return,
         }
-        let mut merged = (**left).clone();
-        merged.merge(history, right);
-        self.live[nth] = merged.live() as u64;
-        self.children[nth] = Some(TreeNode::Leaf(Arc::new(merged)));
+        self.live[nth] = left.live();
         self.drop_child(nth + 1, nth);
+    }
+
+    /// Adds the children of the next node to the right.
+    fn append(&mut self, history: &History, separator: &[u8], right: &Inner) {
+        let seam = self.len - 1;
+        let separators =
+            [self.separators.to_vec(), [separator.to_vec()].into(), right.separators.to_vec()];
+        self.separators = Separators::from_slice(&separators.concat());
+        for child in right.children.iter().flatten() {
+            self.put(self.len, child.clone());
+        }
+        self.merge(history, seam);
     }
 }
 

@@ -109,9 +109,9 @@ mod tests {
     use crate::node::Restored;
     use crate::storage::disk::{DiskOp, File};
     use crate::storage::planner::FileOptions;
-    use crate::storage::state::image::{CheckpointImage, Chunks};
     use crate::storage::state::{Checkpoint, StateDecoder, StateEncoder, StateFiles};
     use crate::types::{Index, Mark, Term};
+    use alloc::sync::Arc;
     use alloc::vec::Vec;
     use alloc::{format, vec};
 
@@ -152,8 +152,7 @@ mod tests {
 
     fn writes_manifest(store: &mut Store) -> bool {
         let (mut files, mut ops) = (StateFiles::create(FileOptions::default()), Vec::new());
-        let image = CheckpointImage::without_chunks(&checkpoint(store));
-        files.store(Mark(1), image, Chunks::FromView(store.view()));
+        files.store(Mark(1), Arc::new(checkpoint(store)));
         while let Some(plan) = files.poll() {
             ops.extend(plan);
             files.done();

@@ -225,6 +225,17 @@ impl KvView {
         self.0.history.dead()
     }
 
+    /// A sealed chunk's entry in that list: its number and its live records.
+    pub(crate) fn dead_in_chunk(&self, number: u64) -> Option<[u64; 2]> {
+        let history = &self.0.history;
+        (history.dead_slots(number) != 0).then(|| [number, history.live_slots(number)])
+    }
+
+    /// The tail's entry in that list.
+    pub(crate) fn dead_in_tail(&self) -> Option<[u64; 2]> {
+        self.0.history.dead_in_tail()
+    }
+
     /// The tail of the history, which is still appended to.
     #[must_use]
     pub fn tail(&self) -> Bytes {

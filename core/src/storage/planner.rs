@@ -25,7 +25,7 @@ pub use space::RollbackClaim;
 
 use super::disk::{Damage, DiskOp, File, Lane};
 use super::disk_budget::{Demand, FreeSpace, SpacePriority};
-use super::state::image::{CheckpointImage, Chunks};
+use super::state::image::CheckpointImage;
 use super::state::{Checkpoint, ReceivedChunk, Reception, Receptions, ScrubRead, StateFiles};
 use super::wal::LogPlanner;
 use crate::command::{Command, Refusal};
@@ -195,15 +195,14 @@ impl Planner {
 
     /// Queues a checkpoint. It replaces a queued one whose writing has not started.
     pub fn store(&mut self, mark: Mark, checkpoint: Arc<Checkpoint>) {
-        let image = CheckpointImage::without_chunks(&checkpoint);
         self.space.storing += core::mem::take(&mut self.space.logged);
         self.space.checkpointed = checkpoint.kv.usage().total.cast_unsigned();
         if let Some(is_written) = self.files.replacement(checkpoint.lineage) {
             self.space.installing = Some(mark);
             self.space.storing = if is_written { 0 } else { self.space.checkpointed };
         }
-        self.log.store(image.index, image.term);
-        self.files.store(mark, image, Chunks::FromView(checkpoint.kv.clone()));
+        self.log.store(checkpoint.index, checkpoint.term);
+        self.files.store(mark, checkpoint);
     }
 
     /// Writes chunks of the first checkpoint before that exists, for a tool that makes a large state in an
@@ -295,10 +294,9 @@ impl Planner {
     }
 
     /// Like [`store`](Planner::store), for a checkpoint that is already encoded.
-    pub fn store_image(&mut self, mark: Mark, mut image: CheckpointImage) {
-        let chunks = Chunks::Listed(core::mem::take(&mut image.chunks));
+    pub fn store_image(&mut self, mark: Mark, image: CheckpointImage) {
         self.log.store(image.index, image.term);
-        self.files.store(mark, image, chunks);
+        self.files.store_image(mark, image);
     }
 
     /// The lane's next plan; `None` while one is in flight or if there is nothing to do.

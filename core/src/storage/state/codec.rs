@@ -12,8 +12,10 @@ pub(crate) use desired_membership::{decode_desired_membership, encode_desired_me
 
 use super::LeaseRecord;
 use crate::command::AlarmKind;
+use crate::limits::STEP_KEYS;
 use crate::members::{Cluster, Member};
 use crate::raft::Configuration;
+use crate::steps::{Pace, at_once};
 use crate::types::{LeaseId, NodeId};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -115,13 +117,20 @@ fn put_strings(out: &mut Vec<u8>, strings: &[String]) {
 /// Encodes leases: version, count, then the id, the time to live and the remaining time of each.
 #[must_use]
 pub fn encode_leases(leases: &[LeaseRecord]) -> Vec<u8> {
+    at_once(async |pace| encode_leases_in_steps(leases, pace).await)
+}
+
+pub(super) async fn encode_leases_in_steps(leases: &[LeaseRecord], pace: &mut Pace) -> Vec<u8> {
     let mut out = Vec::with_capacity(5 + leases.len() * LEASE_BYTES);
     out.push(VERSION);
     put_count(&mut out, leases.len());
-    for lease in leases {
-        out.extend_from_slice(&lease.lease.0.to_le_bytes());
-        out.extend_from_slice(&lease.ttl.to_le_bytes());
-        out.extend_from_slice(&lease.remaining.to_le_bytes());
+    for leases in leases.chunks(STEP_KEYS) {
+        for lease in leases {
+            out.extend_from_slice(&lease.lease.0.to_le_bytes());
+            out.extend_from_slice(&lease.ttl.to_le_bytes());
+            out.extend_from_slice(&lease.remaining.to_le_bytes());
+        }
+        pace.visit(leases.len() * LEASE_BYTES).await;
     }
     out
 }

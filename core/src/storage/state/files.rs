@@ -8,6 +8,8 @@
 mod rewrites;
 mod space;
 
+use super::Checkpoint;
+use super::codec::encode_leases_in_steps;
 use super::frame::{Frame, FrameKind};
 use super::image::{CheckpointImage, Chunks};
 use super::manifest::{LISTED_BYTES, LISTED_MAX, MANIFEST_BYTES, Manifest, encode_list};
@@ -17,11 +19,13 @@ use super::search::{ChunkSearch, removals_in_damaged_files};
 use super::usage::SpaceUsage;
 use crate::limits::{PAGE, SECTOR};
 use crate::mvcc::{Chunk, DamagedChunk};
+use crate::steps::Steps;
 use crate::storage::disk::{Damage, DiskOp, File};
 use crate::storage::planner::layout::{FileOptions, Placed};
 use crate::storage::wal::{StoredState, round_up, zeros};
 use crate::types::{Index, Instant, Mark};
 use alloc::collections::{BTreeSet, VecDeque};
+use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -56,8 +60,20 @@ struct StagedCheckpoint {
     mark: Mark,
     image: CheckpointImage,
     chunks: Chunks,
+    /// Makes the image's leases.
+    leases: Option<Steps<Bytes>>,
     /// Whether a defragmentation starts with it.
     defragments: bool,
+}
+
+impl StagedCheckpoint {
+    /// Runs a step of that. Returns whether the image has its leases.
+    fn encode_leases(&mut self) -> bool {
+        if let Some(encoded) = self.leases.as_mut().and_then(Steps::step) {
+            (self.image.leases, self.leases) = (encoded, None);
+        }
+        self.leases.is_none()
+    }
 }
 
 /// A checkpoint or a rewrite in progress.
@@ -207,10 +223,30 @@ impl StateFiles {
     }
 
     /// Queues a checkpoint. It replaces a queued one, whose changes it includes.
-    pub(crate) fn store(&mut self, mark: Mark, image: CheckpointImage, chunks: Chunks) {
+    pub(crate) fn store(&mut self, mark: Mark, checkpoint: Arc<Checkpoint>) {
+        let (image, chunks) = (CheckpointImage::begin(&checkpoint), checkpoint.kv.clone());
+        let leases = Steps::of(async move |mut pace| {
+            encode_leases_in_steps(&checkpoint.leases, &mut pace).await.into()
+        });
+        self.stage(mark, image, Chunks::FromView(chunks), Some(leases));
+    }
+
+    /// Like [`store`](StateFiles::store), for a checkpoint that is already encoded.
+    pub(crate) fn store_image(&mut self, mark: Mark, mut image: CheckpointImage) {
+        let chunks = Chunks::Listed(core::mem::take(&mut image.chunks));
+        self.stage(mark, image, chunks, None);
+    }
+
+    fn stage(
+        &mut self,
+        mark: Mark,
+        image: CheckpointImage,
+        chunks: Chunks,
+        leases: Option<Steps<Bytes>>,
+    ) {
         let waits = self.staged.as_ref().is_some_and(|staged| staged.defragments);
         let defragments = core::mem::take(&mut self.defragments) || waits;
-        self.staged = Some(StagedCheckpoint { mark, image, chunks, defragments });
+        self.staged = Some(StagedCheckpoint { mark, image, chunks, leases, defragments });
         self.finished = None;
     }
 
@@ -300,18 +336,22 @@ impl StateFiles {
             if self.damage.is_some() {
                 return Some(self.abandon_job());
             }
+            if !job.source_checkpoint.encode_leases() {
+                return Some(self.end_step());
+            }
             if job.todo.is_empty() && !job.search.is_complete() {
                 let StagedCheckpoint { image, chunks, .. } = &mut job.source_checkpoint;
                 job.search.search_step(image, chunks, &mut self.usage, &mut job.todo);
                 if job.todo.is_empty() && !job.search.is_complete() {
-                    // One step of the search is done. An empty plan lets the event loop do other
-                    // work first.
-                    self.flight = Some(JobInFlight::Append);
-                    return Some(Vec::new());
+                    return Some(self.end_step());
                 }
                 continue;
             }
             let Some(frame) = job.todo.front() else {
+                let current = self.open.as_ref().map(|open| open.number);
+                if !self.usage.drop_dead(current, &mut self.dropped) {
+                    return Some(self.end_step());
+                }
                 if self.list_files() {
                     continue;
                 }
@@ -338,6 +378,12 @@ impl StateFiles {
                 _ => return self.admit_file(needed).then(|| self.open_file(needed)),
             }
         }
+    }
+
+    /// An empty plan, which lets the event loop do other work before the next step.
+    fn end_step(&mut self) -> Vec<DiskOp> {
+        self.flight = Some(JobInFlight::Append);
+        Vec::new()
     }
 
     /// Ends the job of a damaged store without a manifest, so the last checkpoint and the log after it stay.
@@ -407,7 +453,7 @@ impl StateFiles {
         let open = self.open.as_mut().expect("a file is open");
         let at = open.written + open.pending_bytes + super::frame::FRAME_BYTES as u64;
         let file = open.number;
-        self.usage.add_frame(file, frame, at).expect("the planner's own frames make sense");
+        self.usage.add_frame(file, frame).expect("the planner's own frames make sense");
         let usage = self.usage.files.entry(file).or_default();
         let (pieces, chain) = frame.encode(usage.chain);
         usage.chain = chain;
@@ -481,12 +527,9 @@ impl StateFiles {
         vec![DiskOp::Allocate { file, len }, DiskOp::Publish { file }]
     }
 
-    /// Drops the files without live data. If the manifest has no room for the remaining ones,
-    /// queues a frame that lists them and returns `true`.
+    /// If the manifest has no room for the files, queues a frame that lists them and returns `true`.
     fn list_files(&mut self) -> bool {
         let job = self.job.as_mut().expect("a job is at its end");
-        let dropped = self.usage.drop_dead(self.open.as_ref().map(|open| open.number));
-        self.dropped.extend(dropped);
         let files = self.usage.files.len();
         if job.listed || files <= LISTED_MAX {
             return false;

@@ -2,6 +2,7 @@
 
 use super::Checkpoint;
 use super::codec::{encode_alarms, encode_auth, encode_cluster, encode_config, encode_leases};
+use super::frame::encode_numbers;
 use crate::mvcc::{Chunk, DamagedChunk, KvView, ScatteredChunk, UnfinishedCompaction};
 use crate::types::{Index, Term};
 use alloc::vec::Vec;
@@ -78,6 +79,12 @@ impl Chunks {
         view.into_iter().flat_map(move |kv| kv.chunk_lens_from(number))
     }
 
+    /// A chunk's entry in the list of dead records. The image of listed chunks has all entries already.
+    pub(crate) fn dead_in(&self, number: u64) -> Option<[u64; 2]> {
+        let Chunks::FromView(kv) = self else { return None };
+        kv.dead_in_chunk(number)
+    }
+
     /// The number and the version of the first chunk whose number is at least `number`.
     pub(crate) fn first_version_from(&self, number: u64) -> Option<(u64, u64)> {
         match self {
@@ -113,6 +120,12 @@ pub struct ImageChunk {
 impl CheckpointImage {
     /// Encodes a checkpoint, except for its chunks.
     pub(crate) fn without_chunks(checkpoint: &Checkpoint) -> CheckpointImage {
+        let (dead, leases) = (checkpoint.kv.dead(), encode_leases(&checkpoint.leases).into());
+        CheckpointImage { dead, leases, ..CheckpointImage::begin(checkpoint) }
+    }
+
+    /// Encodes the small parts of a checkpoint. It lacks the chunks, their dead records, and the leases.
+    pub(super) fn begin(checkpoint: &Checkpoint) -> CheckpointImage {
         CheckpointImage {
             index: checkpoint.index,
             term: checkpoint.term,
@@ -121,8 +134,8 @@ impl CheckpointImage {
             lineage: checkpoint.lineage,
             chunks: Vec::new(),
             tail: checkpoint.kv.tail(),
-            dead: checkpoint.kv.dead(),
-            leases: Bytes::from(encode_leases(&checkpoint.leases)),
+            dead: encode_numbers(checkpoint.kv.dead_in_tail().as_slice().as_flattened()),
+            leases: Bytes::new(),
             alarms: Bytes::from(encode_alarms(&checkpoint.alarms)),
             cluster: Bytes::from(encode_cluster(&checkpoint.cluster)),
             auth: Bytes::from(encode_auth(&checkpoint.auth)),

@@ -125,7 +125,7 @@ impl CheckpointScan {
             return Ok(files);
         };
         let mut list = None;
-        scanned.read(last, |frame, _| {
+        scanned.read(last, |frame| {
             if frame.kind == FrameKind::Listing {
                 list = Some(decode_list(&frame.body)?);
             }
@@ -205,8 +205,8 @@ fn add_frames(
     file: ListedFile,
     scanned: &ScannedFile,
 ) -> Result<u64, Damage> {
-    let format = scanned.read(file, |frame, body_at| {
-        ledger.add_frame(file.number, frame, body_at)?;
+    let format = scanned.read(file, |frame| {
+        ledger.add_frame(file.number, frame)?;
         if frame.kind == FrameKind::Chunk {
             let (number, version) = (frame.number, frame.version);
             bodies.insert(number, ImageChunk { number, version, bytes: frame.body.clone() });

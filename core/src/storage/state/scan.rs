@@ -51,7 +51,7 @@ impl ScannedFile {
     pub(super) fn read(
         &self,
         file: ListedFile,
-        mut each: impl FnMut(&Frame, u64) -> Option<()>,
+        mut each: impl FnMut(&Frame) -> Option<()>,
     ) -> Result<u64, Damage> {
         let damage = |at, why| Damage { file: File::State(file.number), at, why };
         if self.len < file.len {
@@ -76,7 +76,7 @@ impl ScannedFile {
                     return Err(damage(0, "the state file has a format of another version"));
                 }
             }
-            each(frame, *body_at).ok_or(damage(*body_at, "an invalid frame"))?;
+            each(frame).ok_or(damage(*body_at, "an invalid frame"))?;
             last_chain = *chain;
         }
         match self.invalid_at.filter(|at| *at < file.len) {

@@ -180,8 +180,7 @@ mod tests {
             (0..intact.len()).map(|at| [&intact[..at], &[!intact[at]], &intact[at + 1..]].concat());
         let erased = [&intact[..SECTOR], &[0; SECTOR]].concat();
         for (nth, bytes) in flipped.chain([erased, intact.clone()]).enumerate() {
-            let starts =
-                ScannedFile::of(&bytes.clone().into()).read(listed, |_, _| Some(())).is_ok();
+            let starts = ScannedFile::of(&bytes.clone().into()).read(listed, |_| Some(())).is_ok();
             for piece in [FRAME_BYTES, 72, 4096] {
                 let mut verifier = FrameVerifier::default();
                 let passes = loop {

@@ -34,10 +34,12 @@ pub(super) enum ChunkSearch {
         replaced: bool,
         /// Chunks in the files that the image does not contain.
         gone: Vec<u64>,
+        /// The number and the live records of each chunk that has dead ones.
+        dead: Vec<u64>,
         /// The number and the version of each deferred chunk.
         deferred: Vec<u64>,
     },
-    /// Find the live parts of a file: these chunks, and the other frames.
+    /// Find the live parts of a file: those of these chunks that have not moved on, and the other frames.
     Rewriting { file: u64, chunks: VecDeque<u64> },
     /// The search is complete.
     Complete,
@@ -46,12 +48,18 @@ pub(super) enum ChunkSearch {
 impl ChunkSearch {
     /// A search for changes. If the state was `replaced`, everything is new.
     pub(super) fn for_changes(replaced: bool) -> ChunkSearch {
-        ChunkSearch::Changes { next: 0, replaced, gone: Vec::new(), deferred: Vec::new() }
+        ChunkSearch::Changes {
+            next: 0,
+            replaced,
+            gone: Vec::new(),
+            dead: Vec::new(),
+            deferred: Vec::new(),
+        }
     }
 
     /// A search for the live parts of a file.
     pub(super) fn rewriting(file: u64, ledger: &SpaceUsage) -> ChunkSearch {
-        ChunkSearch::Rewriting { file, chunks: ledger.live_in(file).into() }
+        ChunkSearch::Rewriting { file, chunks: ledger.chunks_in(file).into() }
     }
 
     pub(super) fn is_complete(&self) -> bool {
@@ -89,12 +97,17 @@ impl ChunkSearch {
         todo: &mut VecDeque<Frame>,
     ) -> Option<u64> {
         let found = match self {
-            ChunkSearch::Changes { next, replaced, gone, deferred } => {
+            ChunkSearch::Changes { next, replaced, gone, dead, deferred } => {
                 let chunk = chunks.first_version_from(*next);
                 let end = chunk.map_or(u64::MAX, |(number, _)| number);
-                gone.extend(ledger.live_from(*next).take_while(|number| *number < end));
+                if let Some(number) = ledger.live_from(*next).next().filter(|it| *it < end) {
+                    gone.push(number);
+                    *next = number + 1;
+                    return Some(0);
+                }
                 let (number, version) = chunk?;
                 *next = number + 1;
+                dead.extend(chunks.dead_in(number).into_iter().flatten());
                 let stored = ledger.chunk_position(number);
                 let stored = stored.filter(|it| !*replaced && !ledger.is_damaged(it.file));
                 match stored {
@@ -110,11 +123,12 @@ impl ChunkSearch {
                     _ => chunks.first_from(number),
                 }
             }
-            ChunkSearch::Rewriting { chunks: numbers, .. } => {
+            ChunkSearch::Rewriting { file, chunks: numbers } => {
                 let number = numbers.pop_front()?;
-                let version = ledger.chunk_position(number).map(|place| place.live_version);
+                let place = ledger.chunk_position(number).filter(|place| place.file == *file);
+                let Some(version) = place.map(|place| place.live_version) else { return Some(0) };
                 let held = chunks.first_from(number);
-                let held = held.filter(|it| it.number == number && Some(it.version) == version);
+                let held = held.filter(|it| it.number == number && it.version == version);
                 Some(held.expect("the files hold what the finished checkpoint holds"))
             }
             ChunkSearch::Complete => return None,
@@ -132,11 +146,11 @@ impl ChunkSearch {
         todo: &mut VecDeque<Frame>,
     ) {
         match self {
-            ChunkSearch::Changes { gone, deferred, .. } => {
+            ChunkSearch::Changes { gone, dead, deferred, .. } => {
                 // A version has a bit for each record that is left, as the entries of that list have.
-                if !mutant!(DeferredRecordsLive) {
-                    image.dead = [&image.dead[..], &encode_numbers(deferred)].concat().into();
-                }
+                let deferred = if mutant!(DeferredRecordsLive) { &[] } else { &deferred[..] };
+                let parts = [encode_numbers(dead), image.dead.clone(), encode_numbers(deferred)];
+                image.dead = parts.concat().into();
                 push_removed_chunks(todo, gone);
                 push_singles(todo, image, ledger);
             }

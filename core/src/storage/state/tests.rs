@@ -4,7 +4,7 @@
 use super::codec::{encode_alarms, encode_auth, encode_cluster, encode_config, encode_leases};
 use super::files::StateFiles;
 use super::frame::{Frame, FrameKind, Frames, VERSION, encode_numbers};
-use super::image::{CheckpointImage, Chunks, ImageChunk};
+use super::image::{CheckpointImage, ImageChunk};
 use super::manifest::{LISTED_MAX, ListedFile, Manifest, decode_list, encode_list};
 use super::recovery::{ManifestSlots, read_manifest, resume};
 use super::scan::{ScannedFile, ScannedFiles};
@@ -44,9 +44,8 @@ fn image(index: u64, chunks: Vec<ImageChunk>) -> CheckpointImage {
     }
 }
 
-fn store(files: &mut StateFiles, mark: u64, mut image: CheckpointImage) {
-    let chunks = Chunks::Listed(core::mem::take(&mut image.chunks));
-    files.store(Mark(mark), image, chunks);
+fn store(files: &mut StateFiles, mark: u64, image: CheckpointImage) {
+    files.store_image(Mark(mark), image);
 }
 
 /// Executes all plans on files in memory.
@@ -245,20 +244,23 @@ proptest! {
         let mut newest = 1;
         for (file, frame) in frames {
             newest = newest.max(file);
-            if ledger.add_frame(newest, &frame, 0).is_some() {
+            if ledger.add_frame(newest, &frame).is_some() {
                 kept.push((newest, frame));
             }
         }
         let live: Vec<u64> = ledger.live_from(0).collect();
-        let dropped = ledger.drop_dead(Some(newest));
+        let mut dropped = Vec::new();
+        prop_assert!(ledger.drop_dead(Some(newest), &mut dropped));
         kept.retain(|(file, _)| !dropped.iter().any(|(dropped, _)| dropped == file));
         let mut again = SpaceUsage::default();
         for (file, frame) in &kept {
-            again.add_frame(*file, frame, 0);
+            again.add_frame(*file, frame);
         }
         prop_assert_eq!(live, again.live_from(0).collect::<Vec<_>>());
         prop_assert_eq!(ledger.single(FrameKind::Tail), again.single(FrameKind::Tail));
-        prop_assert!(again.drop_dead(Some(newest)).is_empty(), "all that is dead was dropped");
+        dropped.clear();
+        again.drop_dead(Some(newest), &mut dropped);
+        prop_assert!(dropped.is_empty(), "all that is dead was dropped");
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use super::frame::{Frame, FrameKind, decode_numbers};
 use super::manifest::ListedFile;
 use crate::limits::PAGE;
+use crate::paged::PagedMap;
 use crate::storage::disk_budget::worth_freeing;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -14,17 +15,18 @@ use bytes::Bytes;
 /// The size that counts for the number of a removed chunk.
 const NUMBER_BYTES: u64 = 8;
 
-/// The location of a live chunk.
+/// The frames of dropped files that one step forgets.
+const FORGOTTEN_MAX: usize = 4096;
+
+/// The file of a live chunk. An old store may have a chunk for each key, so this is kept small.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ChunkPosition {
     pub version: u64,
     /// The version that checkpoints hold: a thinner one if the chunk is [deferred](super::search).
     pub live_version: u64,
     pub file: u64,
-    pub offset: u64,
-    pub len: u64,
     /// The size of a frame with the live version.
-    bytes: u64,
+    bytes: u32,
     /// The number of frames with the chunk's number, including older ones.
     copies: u32,
 }
@@ -76,18 +78,17 @@ impl FileUsage {
 #[derive(Clone, Debug, Default)]
 pub(super) struct SpaceUsage {
     pub files: BTreeMap<u64, FileUsage>,
-    live: BTreeMap<u64, ChunkPosition>,
-    dead: BTreeMap<u64, DeadChunk>,
+    live: PagedMap<u64, ChunkPosition>,
+    dead: PagedMap<u64, DeadChunk>,
     singles: BTreeMap<FrameKind, NewestFrame>,
 }
 
 impl SpaceUsage {
-    /// Adds a frame of `file` whose body is at offset `at`. Returns `None` if its contents are
-    /// invalid.
-    pub(super) fn add_frame(&mut self, file: u64, frame: &Frame, at: u64) -> Option<()> {
+    /// Adds a frame of `file`. Returns `None` if its contents are invalid.
+    pub(super) fn add_frame(&mut self, file: u64, frame: &Frame) -> Option<()> {
         match frame.kind {
             FrameKind::Head | FrameKind::Listing => {}
-            FrameKind::Chunk => self.add_chunk(file, frame, at),
+            FrameKind::Chunk => self.add_chunk(file, frame)?,
             FrameKind::RemovedChunks => {
                 for number in decode_numbers(&frame.body)? {
                     self.add_removed_chunk(file, number);
@@ -115,24 +116,23 @@ impl SpaceUsage {
         self.files.entry(file).or_default()
     }
 
-    fn add_chunk(&mut self, file: u64, frame: &Frame, at: u64) {
+    fn add_chunk(&mut self, file: u64, frame: &Frame) -> Option<()> {
+        let (version, bytes) = (frame.version, u32::try_from(frame.bytes()).ok()?);
         let mut copies = 1;
         if let Some(old) = self.live.get(&frame.number).copied() {
             copies += old.copies;
-            self.usage(old.file).live -= old.bytes;
+            self.usage(old.file).live -= u64::from(old.bytes);
         }
         if let Some(dead) = self.dead.remove(&frame.number) {
             copies += dead.copies;
             self.usage(dead.file).live -= NUMBER_BYTES;
         }
-        let len = frame.body_bytes() as u64;
-        let (version, bytes) = (frame.version, frame.bytes());
-        let place =
-            ChunkPosition { version, live_version: version, file, offset: at, len, bytes, copies };
+        let place = ChunkPosition { version, live_version: version, file, bytes, copies };
         self.live.insert(frame.number, place);
         let usage = self.usage(file);
-        usage.live += bytes;
+        usage.live += u64::from(bytes);
         usage.chunks.push(frame.number);
+        Some(())
     }
 
     /// Notes that only this version of a live chunk, whose frame would have this size, is still needed.
@@ -140,14 +140,15 @@ impl SpaceUsage {
         let place = self.live.get_mut(&number).expect("it is stored");
         assert_eq!(version & !place.live_version, 0, "a sealed chunk only loses records");
         // The size was read from a mapped file, and may be damaged.
-        let (file, lost) = (place.file, place.bytes.saturating_sub(bytes));
+        let (file, lost) =
+            (place.file, place.bytes.saturating_sub(bytes.try_into().unwrap_or(u32::MAX)));
         (place.live_version, place.bytes) = (version, place.bytes - lost);
-        self.usage(file).live -= lost;
+        self.usage(file).live -= u64::from(lost);
     }
 
     fn add_removed_chunk(&mut self, file: u64, number: u64) {
         let copies = if let Some(place) = self.live.remove(&number) {
-            self.usage(place.file).live -= place.bytes;
+            self.usage(place.file).live -= u64::from(place.bytes);
             place.copies
         } else if let Some(dead) = self.dead.get(&number).copied() {
             self.usage(dead.file).live -= NUMBER_BYTES;
@@ -169,22 +170,20 @@ impl SpaceUsage {
 
     /// The number after that of the last live chunk.
     pub(super) fn chunks_end(&self) -> u64 {
-        self.live.last_key_value().map_or(0, |(number, _)| number + 1)
+        self.live.last().map_or(0, |(number, _)| number + 1)
     }
 
     /// The live chunks from this number on, ascending.
     pub(super) fn live_from(&self, number: u64) -> impl Iterator<Item = u64> {
-        self.live.range(number..).map(|(&number, _)| number)
+        self.live.iter_from(&number).map(|(number, _)| *number)
     }
 
-    /// The live chunks whose newest frame is in `file`, ascending.
-    pub(super) fn live_in(&self, file: u64) -> Vec<u64> {
-        let chunks = self.files.get(&file).map_or(&[][..], |usage| &usage.chunks);
-        let live = |number: &u64| self.live.get(number).is_some_and(|place| place.file == file);
-        let mut live: Vec<u64> = chunks.iter().copied().filter(live).collect();
-        live.sort_unstable();
-        live.dedup();
-        live
+    /// The chunks that have a frame in `file`, ascending.
+    pub(super) fn chunks_in(&self, file: u64) -> Vec<u64> {
+        let mut chunks = self.files.get(&file).map(|it| it.chunks.clone()).unwrap_or_default();
+        chunks.sort_unstable();
+        chunks.dedup();
+        chunks
     }
 
     /// The location of a live chunk.
@@ -204,26 +203,35 @@ impl SpaceUsage {
 
     /// The chunks whose removal is recorded in `file`.
     pub(super) fn removals_in(&self, file: u64) -> Vec<u64> {
-        self.dead.iter().filter(|(_, dead)| dead.file == file).map(|(&number, _)| number).collect()
+        self.dead.iter().filter(|(_, dead)| dead.file == file).map(|(number, _)| *number).collect()
     }
 
     pub(super) fn is_damaged(&self, file: u64) -> bool {
         self.files.get(&file).is_some_and(|usage| usage.is_damaged)
     }
 
-    /// Drops the files without live data, except `current`. Returns their numbers and lengths.
-    pub(super) fn drop_dead(&mut self, current: Option<u64>) -> Vec<(u64, u64)> {
-        let mut dropped = Vec::new();
+    /// Drops the files without live data, except `current`, and adds their numbers and lengths to `dropped`. Returns
+    /// `false` if that needs a further step.
+    pub(super) fn drop_dead(
+        &mut self,
+        current: Option<u64>,
+        dropped: &mut Vec<(u64, u64)>,
+    ) -> bool {
+        let mut left = FORGOTTEN_MAX;
         // When a file is dropped, the record of a chunk's removal in another file may become
         // unnecessary.
         while let Some(file) = self.dead_file(current) {
-            let usage = self.files.remove(&file).expect("the file was found above");
-            for number in usage.chunks {
+            while let Some(number) = self.usage(file).chunks.pop() {
                 self.forget_copy(number);
+                left -= 1;
+                if left == 0 {
+                    return false;
+                }
             }
+            let usage = self.files.remove(&file).expect("the file was found above");
             dropped.push((file, usage.len));
         }
-        dropped
+        true
     }
 
     fn dead_file(&self, current: Option<u64>) -> Option<u64> {
@@ -258,8 +266,8 @@ impl SpaceUsage {
 
     /// Counts the live bytes of each file anew.
     pub(super) fn assert_invariants(&self) {
-        let chunks = self.live.values().map(|it| (it.file, it.bytes));
-        let removals = self.dead.values().map(|it| (it.file, NUMBER_BYTES));
+        let chunks = self.live.iter().map(|(_, it)| (it.file, u64::from(it.bytes)));
+        let removals = self.dead.iter().map(|(_, it)| (it.file, NUMBER_BYTES));
         let singles = self
             .singles
             .iter()
