@@ -3,12 +3,30 @@
 use super::history::{History, VersionRef};
 use super::record;
 use super::view::KvView;
-use crate::command::Event;
+use crate::command::{Event, Record};
 use crate::types::{LeaseId, Revision};
 use alloc::borrow::ToOwned;
 use alloc::vec::Vec;
 
-/// The event for a version.
+impl Event {
+    /// A copy that keeps no file mapped, with the previous version if that is wanted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn copied(&self, prev_kv: bool) -> Event {
+        let prev = self.prev.as_deref().filter(|_| prev_kv).map(Record::copy_from_slice);
+        self.with_versions(Record::copy_from_slice(&self.record), prev)
+    }
+
+    pub(crate) fn with_versions(&self, record: Record, prev: Option<Record>) -> Event {
+        Event { key: record::key(&record), record, prev, ..*self }
+    }
+
+    pub(crate) fn with_previous(&self, prev: Option<Record>) -> Event {
+        Event { key: self.key.clone(), record: self.record.clone(), prev, ..*self }
+    }
+}
+
+/// The event for a version. It shares the memory of the history, which may be a mapped file.
 pub(super) fn event(history: &History, found: &VersionRef<'_>) -> Event {
     let record = history.share(found);
     let key = record::key(&record);

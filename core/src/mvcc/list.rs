@@ -1,5 +1,5 @@
 //! The records of a response, which are read from a view as its client takes them. So a response costs
-//! the memory of one piece, whatever its size.
+//! the memory of one piece, whatever its size. The pieces are copies, so one that is never read keeps no file mapped.
 
 use super::history::VersionRef;
 use super::range::passes_filters;
@@ -55,6 +55,8 @@ pub(super) struct Selection {
     /// The last key, if they are in key order and the limit has left out some.
     pub(super) last_key: Option<Bytes>,
     window: ReadWindow,
+    /// The position of a large record that a piece has begun, and how many of its bytes are encoded.
+    begun: Option<(u64, usize)>,
 }
 
 /// Where the versions of a selection are.
@@ -81,12 +83,12 @@ impl Default for Selection {
 impl Selection {
     /// An empty selection.
     pub(super) fn of(range: &Range, source: Source) -> Selection {
-        let window = ReadWindow::default();
-        Selection { range: range.clone(), source, len: 0, bytes: 0, last_key: None, window }
+        let (range, window) = (range.clone(), ReadWindow::default());
+        Selection { range, source, len: 0, bytes: 0, last_key: None, window, begun: None }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.len
+        self.len + usize::from(self.begun.is_some())
     }
 
     /// Counts a version that the source has.
@@ -142,13 +144,23 @@ impl Selection {
         enough: usize,
     ) -> Option<Record> {
         let mut piece = Piece { number, out, enough, large: None };
-        self.read(state, |range, found| match range.keys_only {
-            true => {
-                let record = state.response_record(range, found);
-                piece.append(&record, || record.clone())
+        if let Some((position, encoded)) = self.begun {
+            let found = state.history.get(position).expect("a view does not change");
+            self.begun = piece.append_part(&found, encoded);
+            if !piece.has_room() {
+                return None;
             }
-            false => piece.append(found.record, || state.history.share(found)),
+        }
+        let mut begun = None;
+        self.read(state, |range, found| {
+            if range.keys_only {
+                return piece.append(&state.response_record(range, found));
+            }
+            piece.begin_field(found.record);
+            begun = piece.append_part(found, 0);
+            piece.has_room()
         });
+        self.begun = begun;
         piece.large
     }
 
@@ -180,7 +192,7 @@ impl RecordList {
     #[must_use]
     pub fn len(&self) -> usize {
         match &self.0 {
-            Stock::Selected(_, selection) => selection.len,
+            Stock::Selected(_, selection) => selection.len(),
             Stock::Shared(records) => records.len(),
         }
     }
@@ -212,12 +224,13 @@ impl RecordList {
     }
 
     /// Appends the next records as a repeated field with this number, which is below 16. It stops when `out`
-    /// has `enough` bytes, or after one step. A large record is not copied but returned: it follows `out`.
+    /// has `enough` bytes, or after one step. A large record that is not read from a view is returned instead of
+    /// being copied: it follows `out`.
     pub fn encode(&mut self, number: u8, out: &mut Vec<u8>, enough: usize) -> Option<Record> {
         match &mut self.0 {
             Stock::Shared(records) => {
                 let mut piece = Piece { number, out, enough, large: None };
-                _ = records.all(|record| piece.append(&record, || record.clone()));
+                _ = records.all(|record| piece.append(&record));
                 piece.large
             }
             Stock::Selected(view, selection) => selection.encode(view.state(), number, out, enough),
@@ -225,13 +238,17 @@ impl RecordList {
     }
 
     /// Turns records that were read already into a selection of a view, so that the list no longer keeps their
-    /// memory. It stays as it is if a compaction may take one of them. This visits each record's key.
+    /// memory. If a compaction may take one of them, it gets copies, which keep no file mapped. This visits each
+    /// record's key.
     #[must_use]
     pub fn located_in(self, view: &KvView) -> RecordList {
         let Stock::Shared(records) = &self.0 else { return self };
         let (mut selection, mut positions) = (Selection::default(), Vec::new());
         for record in records.as_slice().iter().rev() {
-            let Some(found) = locate(view, record) else { return self };
+            let Some(found) = locate(view, record) else {
+                let copies = records.as_slice().iter().map(|it| Record::copy_from_slice(it));
+                return RecordList::of(copies.collect());
+            };
             selection.add(&found);
             positions.push(found.position);
         }
@@ -267,7 +284,7 @@ impl DetachedList {
     /// Whether all records were read.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.selection.len == 0
+        self.selection.len() == 0
     }
 
     /// See [`RecordList::encoded_len`].
@@ -304,13 +321,29 @@ struct Piece<'a> {
 
 impl Piece<'_> {
     /// Returns whether there is room for another record.
-    fn append(&mut self, record: &[u8], share: impl FnOnce() -> Record) -> bool {
-        self.out.push(self.number << 3 | 2);
-        varint::put(self.out, record.len() as u64);
+    fn append(&mut self, record: &Record) -> bool {
+        self.begin_field(record);
         match record.len() < LARGE_ENTRY_BYTES {
             true => self.out.extend_from_slice(record),
-            false => self.large = Some(share()),
+            false => self.large = Some(record.clone()),
         }
+        self.has_room()
+    }
+
+    fn begin_field(&mut self, record: &[u8]) {
+        self.out.push(self.number << 3 | 2);
+        varint::put(self.out, record.len() as u64);
+    }
+
+    /// Appends a version from an offset on. If a large one does not fit, returns its position and the next offset.
+    fn append_part(&mut self, found: &VersionRef<'_>, from: usize) -> Option<(u64, usize)> {
+        let room = self.enough.saturating_sub(self.out.len()).max(LARGE_ENTRY_BYTES);
+        let end = found.record.len().min(from.saturating_add(room));
+        self.out.extend_from_slice(&found.record[from..end]);
+        (end < found.record.len()).then_some((found.position, end))
+    }
+
+    fn has_room(&self) -> bool {
         self.large.is_none() && self.out.len() < self.enough
     }
 }

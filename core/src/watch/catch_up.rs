@@ -5,6 +5,7 @@
 //! watches that fell behind together read the history together. The streams take turns in leading,
 //! so that one with many missed events does not delay the others.
 
+use super::copies::EventOrigin;
 use super::hub::{HeaderRevision, Hub};
 use super::index::WatchIndex;
 use super::stream::WatchState;
@@ -59,7 +60,7 @@ impl Hub {
         assert!(index.match_events(&events, usize::MAX), "nothing exceeds this limit");
         let header =
             if next > self.revision { HeaderRevision::OfStore } else { HeaderRevision::OfEvents };
-        let withheld = self.send_events(&mut index, &events, header);
+        let withheld = self.send_events(&mut index, &events, EventOrigin::History, header);
         let withheld: BTreeMap<u32, i64> = withheld.into_iter().collect();
         for (from, slot) in members {
             let reached = withheld.get(&slot).copied().unwrap_or(from.max(next));

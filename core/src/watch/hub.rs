@@ -1,6 +1,7 @@
 //! The watch hub: its streams and watches, and how it processes inputs.
 
 use super::config::HubConfig;
+use super::copies::{EventCopies, EventOrigin, UncopiedDelivery};
 use super::index::WatchIndex;
 use super::large::LargeScan;
 use super::permit::DENIED;
@@ -79,6 +80,7 @@ pub struct Hub {
     pub(super) states: ReadableStates,
     pub(super) readers: Readers,
     pub(super) queue: VecDeque<QueuedResponse>,
+    copies: EventCopies,
 }
 
 /// A response that waits to be polled.
@@ -86,16 +88,15 @@ pub struct Hub {
 pub(super) enum QueuedResponse {
     Plain(Delivery),
     /// Events, and how to find them again in the history.
-    Events(Delivery, EventFilter),
+    Events(UncopiedDelivery, EventFilter),
     Stored(Box<StoredDelivery>),
 }
 
 impl QueuedResponse {
     fn stream(&self) -> StreamId {
         match self {
-            QueuedResponse::Plain(delivery) | QueuedResponse::Events(delivery, _) => {
-                delivery.stream
-            }
+            QueuedResponse::Plain(delivery) => delivery.stream,
+            QueuedResponse::Events(uncopied, _) => uncopied.peek().stream,
             QueuedResponse::Stored(stored) => stored.stream,
         }
     }
@@ -126,6 +127,7 @@ impl Hub {
             step_limit: None,
             large_scan: None,
             queue: VecDeque::new(),
+            copies: EventCopies::default(),
         }
     }
 
@@ -197,8 +199,12 @@ impl Hub {
     /// The next response. The driver must poll until `None` before it waits. Events for which it has no room
     /// stay in the history, unless they have been compacted already.
     pub fn poll_within(&mut self, has_room: impl FnOnce(&Delivery) -> bool) -> Option<Outgoing> {
-        Some(match self.queue.pop_front()? {
-            QueuedResponse::Events(delivery, filter) if !has_room(&delivery) => {
+        let Some(next) = self.queue.pop_front() else {
+            self.copies = EventCopies::default();
+            return None;
+        };
+        Some(match next {
+            QueuedResponse::Events(uncopied, filter) if !has_room(uncopied.peek()) => {
                 let span = |revisions| EventSpan {
                     filter,
                     revisions,
@@ -206,14 +212,13 @@ impl Hub {
                     scan_max: self.config.scan_max,
                     _reader: self.readers.clone(),
                 };
-                match StoredDelivery::in_place_of(&delivery, span) {
+                match StoredDelivery::in_place_of(uncopied.peek(), span) {
                     Some(stored) => Outgoing::Stored(Box::new(stored)),
-                    None => Outgoing::Whole(delivery),
+                    None => Outgoing::Whole(self.copies.copy(uncopied)),
                 }
             }
-            QueuedResponse::Events(delivery, _) | QueuedResponse::Plain(delivery) => {
-                Outgoing::Whole(delivery)
-            }
+            QueuedResponse::Events(uncopied, _) => Outgoing::Whole(self.copies.copy(uncopied)),
+            QueuedResponse::Plain(delivery) => Outgoing::Whole(delivery),
             QueuedResponse::Stored(stored) => Outgoing::Stored(stored),
         })
     }
@@ -222,6 +227,13 @@ impl Hub {
     #[must_use]
     pub fn readable_states(&self) -> &ReadableStates {
         &self.states
+    }
+
+    /// Drops the states from before compactions, since writes need the disk space of their files. Stored events
+    /// that only those have can no longer be read.
+    #[doc(hidden)]
+    pub fn release_older_states(&mut self) {
+        self.states.release_older();
     }
 
     /// Whether any stored events are still to be read.
@@ -444,7 +456,8 @@ impl Hub {
             return false;
         }
         let mut live = mem::take(&mut self.synced_watches);
-        let withheld = self.send_events(&mut live, events, HeaderRevision::OfEvents);
+        let withheld =
+            self.send_events(&mut live, events, EventOrigin::Batch, HeaderRevision::OfEvents);
         self.synced_watches = live;
         for (watcher, from) in withheld {
             self.make_unsynced(watcher, from);
@@ -458,6 +471,7 @@ impl Hub {
         &mut self,
         index: &mut WatchIndex,
         events: &[Event],
+        origin: EventOrigin,
         header: HeaderRevision,
     ) -> Vec<(u32, i64)> {
         let mut withheld = Vec::new();
@@ -485,7 +499,7 @@ impl Hub {
                 }
                 let cut_anew = || cut.pieces(events, touched.hits, from, &bounds);
                 let pieces = shared.entry((from, cut)).or_insert_with(cut_anew);
-                if let Some(from) = self.send(*slot, pieces, touched.keys, header) {
+                if let Some(from) = self.send(*slot, pieces, touched.keys, origin, header) {
                     withheld.push((*slot, from));
                 }
             }
@@ -500,6 +514,7 @@ impl Hub {
         slot: u32,
         pieces: &[EventBatch],
         keys: &Arc<Keys>,
+        origin: EventOrigin,
         header: HeaderRevision,
     ) -> Option<i64> {
         let watcher = self.watchers.get_mut(slot);
@@ -528,7 +543,8 @@ impl Hub {
                 },
             };
             let filter = EventFilter::new(Arc::clone(keys), &watcher.watch);
-            self.queue.push_back(QueuedResponse::Events(delivery, filter));
+            let uncopied = UncopiedDelivery::new(delivery, origin);
+            self.queue.push_back(QueuedResponse::Events(uncopied, filter));
         }
         None
     }

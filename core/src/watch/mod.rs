@@ -15,6 +15,7 @@
 
 mod catch_up;
 mod config;
+mod copies;
 mod hub;
 mod index;
 mod intervals;
@@ -175,7 +176,7 @@ pub enum WatchResponse {
     Events {
         /// The events in revision order. Watches with the same parameters share one slice within a
         /// step, so its encoding can be reused: while the slice is held, the same pointer and the
-        /// same `prev_kv` give the same bytes.
+        /// same `prev_kv` give the same bytes. They keep no file of the store mapped.
         events: Arc<[Event]>,
         /// Whether the events include the previous version.
         prev_kv: bool,

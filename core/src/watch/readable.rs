@@ -2,7 +2,7 @@
 //!
 //! Responses keep no state alive themselves: thousands that nobody reads would keep thousands. They are read
 //! from the newest one. So that a compaction does not take them from a client that is reading, the state before
-//! it is kept for a limited time.
+//! it is kept for a limited time, unless writes need the disk space of its files.
 
 use crate::limits::{WATCH_GRACE, WATCH_GRACE_STATES};
 use crate::mvcc::KvView;
@@ -52,6 +52,11 @@ impl ReadableStates {
     /// Drops the states that nobody needs, or whose time is over.
     pub(super) fn expire(&mut self, now: Instant, readers: &Readers) {
         while self.before.pop_front_if(|(end, _)| *end <= now || !readers.has_any()).is_some() {}
+    }
+
+    /// Keeps only the newest.
+    pub(super) fn release_older(&mut self) {
+        self.before.clear();
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {

@@ -70,7 +70,7 @@ impl SplitOptions {
         for revision in chosen.chunk_by(|a, b| a.revision.main == b.revision.main) {
             let more: usize = revision.iter().map(|event| self.cost(event)).sum();
             if end > start && cost + more > bounds.answer_bytes {
-                pieces.push(EventBatch::new(&chosen[start..end], cost));
+                pieces.push(self.piece(&chosen[start..end], cost));
                 (start, cost) = (end, ANSWER_COST);
             }
             end += revision.len();
@@ -81,7 +81,7 @@ impl SplitOptions {
             }
         }
         if end > start {
-            pieces.push(EventBatch::new(&chosen[start..end], cost));
+            pieces.push(self.piece(&chosen[start..end], cost));
         }
         pieces
     }
@@ -94,12 +94,12 @@ impl SplitOptions {
         for (at, event) in events.iter().enumerate() {
             let more = self.cost(event);
             if at > start && cost + more >= bound {
-                pieces.push(EventBatch::new(&events[start..at], cost));
+                pieces.push(self.piece(&events[start..at], cost));
                 (start, cost) = (at, ANSWER_COST);
             }
             cost += more;
         }
-        pieces.push(EventBatch::new(&events[start..], cost));
+        pieces.push(self.piece(&events[start..], cost));
         let last = pieces.len() - 1;
         for (at, piece) in pieces.iter_mut().enumerate().skip(first) {
             piece.continues = at > first;
@@ -110,14 +110,13 @@ impl SplitOptions {
     pub(super) fn cost(self, event: &Event) -> usize {
         event_cost(event, self.prev_kv)
     }
-}
 
-impl EventBatch {
-    fn new(events: &[&Event], cost: usize) -> EventBatch {
+    fn piece(self, events: &[&Event], cost: usize) -> EventBatch {
         let (first, last) = (events.first(), events.last());
         let first = first.expect("a piece has events").revision.main;
         let last = last.expect("a piece has events").revision.main;
-        let events = events.iter().map(|event| (*event).clone()).collect();
+        let wanted = |event: &Event| event.prev.as_ref().filter(|_| self.prev_kv).cloned();
+        let events = events.iter().map(|event| event.with_previous(wanted(event))).collect();
         EventBatch { events, cost, first, last, continues: false, fragment: false }
     }
 }

@@ -207,7 +207,7 @@ impl StoredDelivery {
             let (options, mut events) = (response.events.filter.options, Vec::new());
             while !response.events.is_done() {
                 response.events.read(states, |event| {
-                    events.push(event.clone());
+                    events.push(event.copied(options.prev_kv));
                     true
                 })?;
             }
@@ -234,7 +234,7 @@ impl EventSpan {
     }
 
     /// One bounded step: passes on the next events until `take` returns `false`. That event comes again in
-    /// the next step.
+    /// the next step. The events are slices of the store, so a clone may keep a removed file on the disk.
     pub fn read(
         &mut self,
         states: &ReadableStates,

@@ -2,6 +2,7 @@
 //! and properties.
 
 mod auth;
+mod holding;
 mod lease;
 mod mvcc;
 mod raft;

@@ -8,6 +8,7 @@ use keel_testing::files::{self, temp_dir};
 use keel_testing::open_calls::channel;
 use keel_testing::server::{Server, Signal};
 use keel_testing::tool::Tool;
+use keel_testing::wait::until;
 use keel_testing::{assert_contains, block_on, commit_methods, in_parallel, runtimes};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::maintenance_client::MaintenanceClient;
@@ -132,4 +133,22 @@ fn a_stalled_download_gives_way_to_writes_and_says_so() {
         assert_contains(end.message(), "writes needed the disk space");
         server.unhurried_ctl().ok("snapshot save s.db");
     });
+}
+
+#[test]
+fn a_watcher_that_does_not_read_stops_no_write_and_keeps_no_file() {
+    with_half_full_disk(async |server| {
+        server.restart().await;
+        let watcher = server.unhurried_ctl().spawn("watch 0 : --prev-kv");
+        server.wait_for_page("/metrics", "\netcd_debugging_mvcc_watcher_total 1").await;
+        watcher.signal(Signal::STOP);
+        put_all(server, random_keys(1, 3 * KEYS)).await;
+        server.unhurried_ctl().ok("defrag");
+        until("no removed file is mapped", async || !maps_removed_file(server)).await;
+    });
+}
+
+fn maps_removed_file(server: &Server) -> bool {
+    let maps = files::read_to_string(format!("/proc/{}/maps", server.pid()));
+    maps.contains(".state (deleted)") || maps.contains(".segment (deleted)")
 }

@@ -351,7 +351,8 @@ impl KeyChanges {
             if matches!(events, EventSource::History(..)) {
                 self.memory.account().turn().await;
             }
-            let read = events.read(|event| next.is_none() && next.replace(event.clone()).is_none());
+            let read =
+                events.read(|event| next.is_none() && next.replace(event.copied(false)).is_none());
             read.map_err(|_| to_unknown_error(refusal::status(Refusal::Compacted)))?;
             if events.is_done() {
                 self.events = None;

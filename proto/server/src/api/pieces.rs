@@ -166,13 +166,14 @@ impl<T: WithRecords> Outlined<T> {
     }
 
     /// The message for tonic: an empty one if `large` takes the response. A call of another service has
-    /// no such extension, and asks for few records.
+    /// no such extension, and asks for few records. It gets copies, since it may wait with them for a lock.
     pub(super) fn for_tonic(
         mut self,
         large: Option<LargeResponse>,
         account: &Account,
         handle: &Handle,
     ) -> Result<T, Status> {
+        let is_inner = large.is_none();
         if let Some(large) = large.filter(|_| self.small_len().is_none()) {
             large.send(stream::iter([Ok(self.into_pieces(account, &handle.latest().kv)?)]));
             return Ok(T::default());
@@ -180,6 +181,9 @@ impl<T: WithRecords> Outlined<T> {
         let mut lists = self.lists.into_iter();
         self.message.each_list(&mut |records| {
             records.extend(lists.next().into_iter().flat_map(RecordList::into_records).map(Stored));
+            if is_inner {
+                records.iter_mut().for_each(|it| it.0 = Bytes::copy_from_slice(&it.0));
+            }
         });
         Ok(self.message)
     }

@@ -22,7 +22,7 @@ use keel_core::watch::{
 use keel_wire::messages::health::CANNOT_SERVE;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use tokio::sync::mpsc;
@@ -72,6 +72,8 @@ pub struct HubHandle {
     streams: Arc<AtomicU64>,
     /// The number of open streams.
     open: Arc<AtomicUsize>,
+    /// Whether the hub has to drop its older states at the next tick. `HubCall` cannot grow.
+    must_give_way: Arc<AtomicBool>,
     /// Its place among the hubs, if there are several.
     route: Option<HubRoute>,
 }
@@ -81,7 +83,8 @@ impl HubHandle {
     #[must_use]
     pub fn new() -> (HubHandle, mpsc::UnboundedReceiver<HubCall>) {
         let (calls, out) = mpsc::unbounded_channel();
-        (HubHandle { calls, streams: Arc::default(), open: Arc::default(), route: None }, out)
+        let (streams, open, must_give_way) = Default::default();
+        (HubHandle { calls, streams, open, must_give_way, route: None }, out)
     }
 
     /// The same for each shard of a member.
@@ -132,6 +135,12 @@ impl HubHandle {
         if let Some(route) = self.route.as_ref().filter(|_| self.open.load(Ordering::Relaxed) > 0) {
             route.advance();
         }
+    }
+
+    /// Makes the hub keep only the newest state, since writes need the disk space of the others.
+    pub(crate) fn demand_room(&self) {
+        self.must_give_way.store(true, Ordering::Relaxed);
+        self.call(HubCall::Tick);
     }
 
     /// Passes on an applied batch if there are streams. The new state must be published before.
@@ -268,6 +277,7 @@ pub struct HubRunner {
     route: Option<HubRoute>,
     /// What the route was last told.
     needs_all_batches: bool,
+    must_give_way: Arc<AtomicBool>,
 }
 
 impl HubRunner {
@@ -283,6 +293,7 @@ impl HubRunner {
             counts: None,
             route: None,
             needs_all_batches: false,
+            must_give_way: Arc::default(),
         }
     }
 
@@ -292,17 +303,23 @@ impl HubRunner {
         HubRunner { counts: Some(metrics.hub()), ..self }
     }
 
-    /// The same runner, which can ask for the batches that this handle would leave out.
+    /// The same runner, which can ask for the batches that this handle would leave out, and hears its demands.
     pub(crate) fn with_route_of(self, hub: &HubHandle) -> HubRunner {
-        HubRunner { route: hub.route.clone(), ..self }
+        let must_give_way = Arc::clone(&hub.must_give_way);
+        HubRunner { route: hub.route.clone(), must_give_way, ..self }
     }
 
     /// Processes one call; [`settle`](HubRunner::settle) then delivers the responses.
     pub fn turn(&mut self, now: Instant, call: HubCall) {
         let input = match call {
-            // A notification that is due should tell the newest revision. The step for that state runs the timers.
-            HubCall::Tick if self.route.as_ref().is_some_and(HubRoute::advance) => return,
-            HubCall::Tick => HubInput::Tick,
+            HubCall::Tick => {
+                self.give_way_if_demanded();
+                // A notification that is due should tell the newest revision. The step for that state runs the timers.
+                if self.route.as_ref().is_some_and(HubRoute::advance) {
+                    return;
+                }
+                HubInput::Tick
+            }
             HubCall::Applied(batch) => HubInput::Applied(batch),
             HubCall::Routed(RoutedBatch { batch, .. }) => {
                 if let Some(hub) = &mut self.hub {
@@ -373,6 +390,14 @@ impl HubRunner {
             self.streams.keys().for_each(|stream| hub.report_resume_points(*stream));
         }
         self.settle();
+    }
+
+    fn give_way_if_demanded(&mut self) {
+        if self.must_give_way.swap(false, Ordering::Relaxed)
+            && let Some(hub) = &mut self.hub
+        {
+            hub.release_older_states();
+        }
     }
 
     fn update_route(&mut self) {
@@ -666,6 +691,36 @@ pub(crate) mod tests {
             while world.turn() {}
             assert_eq!(world.streams[0].1.len(), nth + 2, "its creation and each event");
         }
+    }
+
+    #[test]
+    fn the_state_before_a_compaction_gives_way_to_writes() {
+        let mut world = Interleaving::new();
+        let account = crate::admission::Admission::new(4096, None).open("client:1");
+        let mut stream = world.hub.open_for(Some(&account));
+        let watch = Watch { keys: Some(Keys::All), ..Watch::default() };
+        stream.create_permitted(watch, WatchPermit::anonymous(&view(&world.store)));
+        let settle = |world: &mut Interleaving| {
+            world.publish();
+            while let Ok(call) = world.calls.try_recv() {
+                world.runner.turn(Instant(0), call);
+                world.runner.settle();
+            }
+        };
+        settle(&mut world);
+        for (value, compacted) in [(vec![b'v'; 1 << 20], 1), (vec![], 2), (vec![], 3)] {
+            world.store.compact(compacted).expect("the revision exists");
+            world.put(value);
+            settle(&mut world);
+        }
+        let mut cx = Context::from_waker(Waker::noop());
+        let [_created, large] = [(); 2].map(|()| stream.poll_outgoing(&mut cx));
+        let Poll::Ready(Some(Outgoing::Stored(stored))) = large else { panic!("it has no room") };
+        let is_readable = || stream.states().read(|it| stored.clone().load(it)).is_ok();
+        assert!(is_readable());
+        world.hub.demand_room();
+        settle(&mut world);
+        assert!(!is_readable());
     }
 
     #[test]

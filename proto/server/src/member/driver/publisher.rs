@@ -67,6 +67,7 @@ impl StatePublisher {
 
     pub(super) fn demand_room(&self) {
         self.shared.room_demand.add_permits(1);
+        self.hubs.iter().for_each(HubHandle::demand_room);
     }
 
     pub(super) fn is_learner(&self) -> bool {
