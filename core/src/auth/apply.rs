@@ -1,4 +1,6 @@
 //! Applies committed requests to users and roles, with etcd's order of checks.
+//!
+//! Users and roles keep copies of a request's bytes. Those of a replayed entry are slices of its mapped segment.
 
 use super::request::{Access, AuthReply, Denial, Permission, Request};
 use super::{Auth, ROOT, User, sorting};
@@ -105,7 +107,7 @@ impl Auth {
         }
         let hash = match hash {
             _ if no_password => Bytes::new(),
-            Some(hash) => hash.clone(),
+            Some(hash) => Bytes::copy_from_slice(hash),
             None => return Err(Denial::PasswordNotWanted),
         };
         let user = User { hash, no_password: Some(no_password), roles: Vec::new() };
@@ -125,7 +127,7 @@ impl Auth {
         let user = Arc::make_mut(&mut self.users).get_mut(name).ok_or(Denial::UserNotFound)?;
         user.hash = match hash {
             _ if user.no_password == Some(true) => Bytes::new(),
-            Some(hash) => hash.clone(),
+            Some(hash) => Bytes::copy_from_slice(hash),
             None => return Err(Denial::PasswordNotWanted),
         };
         Ok(self.changed(&[name]))
@@ -204,7 +206,9 @@ impl Auth {
         match replaced_by(granted, new) {
             Some(at) => granted[at].access = new.access,
             None => {
-                granted.push(new.clone());
+                let [key, range_end] =
+                    [&new.key, &new.range_end].map(|it| Bytes::copy_from_slice(it));
+                granted.push(Permission { access: new.access, key, range_end });
                 sorting::sort(granted);
             }
         }

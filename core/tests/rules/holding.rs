@@ -1,6 +1,7 @@
 //! What leaves the store for a queue or for lasting state keeps no file mapped.
 
 use bytes::Bytes;
+use keel_core::auth::{Access, Auth, Permission, Request};
 use keel_core::command::{Put, Range};
 use keel_core::mvcc::{Chunk, RecordList, Store};
 use keel_core::watch::{
@@ -143,4 +144,23 @@ fn the_pieces_of_a_list_keep_no_file() {
         assert!(are_released(&files), "{value_bytes}, {is_compacted}");
         assert!(pieces.concat() == expected, "{value_bytes}, {is_compacted}");
     }
+}
+
+#[test]
+fn users_and_roles_keep_no_segment() {
+    let (segment, mut auth) = (Bytes::from(b"abcd".to_vec()), Arc::<Auth>::default());
+    let (user, role) = (String::from("ann"), String::from("readers"));
+    let (key, range_end) = (segment.slice(..1), segment.slice(1..2));
+    let permission = Some(Permission { access: Access::Read, key, range_end });
+    for request in [
+        Request::AddRole { role: role.clone() },
+        Request::GrantPermission { role: role.clone(), permission },
+        Request::AddUser { user: "bob".into(), hash: Some(segment.slice(2..)), no_password: false },
+        Request::AddUser { user: user.clone(), hash: Some(Bytes::new()), no_password: false },
+        Request::ChangePassword { user: user.clone(), hash: Some(segment.slice(3..)) },
+        Request::GrantRole { user, role },
+    ] {
+        Auth::apply(&mut auth, &request).expect("it is valid");
+    }
+    assert!(are_released(&[segment]));
 }

@@ -148,6 +148,23 @@ fn a_watcher_that_does_not_read_stops_no_write_and_keeps_no_file() {
     });
 }
 
+#[test]
+fn replayed_entries_keep_no_removed_segment() {
+    let dir = temp_dir();
+    block_on(async {
+        let launch = launch(dir.path(), runtimes()[0]);
+        let mut server = with_a_key(launch.with_flags(&["--max-wals=1"])).await;
+        server.ctl().ok("role add readers");
+        server.ctl().ok("role grant-permission readers read a b");
+        server.kill();
+        server.revive().await;
+        server.unhurried_ctl().ok("defrag");
+        let first = server.data_dir().join("member/log/0000000000000001.segment");
+        until("the first segment is removed", async || !first.exists()).await;
+        until("no removed file is mapped", async || !maps_removed_file(&server)).await;
+    });
+}
+
 fn maps_removed_file(server: &Server) -> bool {
     let maps = files::read_to_string(format!("/proc/{}/maps", server.pid()));
     maps.contains(".state (deleted)") || maps.contains(".segment (deleted)")

@@ -2,6 +2,7 @@
 
 use super::Planner;
 use super::layout::FileOptions;
+use crate::budget::Budget;
 use crate::entry::{HardState, RawEntry};
 use crate::storage::disk::{Damage, DiskOp, File};
 use crate::storage::state::{
@@ -31,6 +32,19 @@ pub struct Recovered {
     pub unfinished: Option<Damage>,
     /// The log entries after the checkpoint, without a gap.
     pub entries: Vec<RawEntry>,
+}
+
+impl Recovered {
+    /// Copies the entries that a member with this budget of memory keeps for its followers. They outlast the next
+    /// checkpoint, and as slices they would keep the segments that it removes on the disk.
+    #[doc(hidden)]
+    pub fn copy_kept_entries(&mut self, memory_bytes: usize) {
+        let mut left = Budget(memory_bytes).catch_up();
+        for entry in self.entries.iter_mut().rev() {
+            let Some(rest) = left.checked_sub(entry.bytes.len()) else { break };
+            (entry.bytes, left) = (Bytes::copy_from_slice(&entry.bytes), rest);
+        }
+    }
 }
 
 /// Reads a data directory. Before the runtime lists the directory, it must unlink the files for

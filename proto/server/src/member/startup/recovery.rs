@@ -13,7 +13,7 @@ use keel_wire::messages::convert::decode_entry;
 /// What a node starts from: the recovered state, or the first entries of a new cluster. `restored` is
 /// its checkpoint, if that was read already.
 pub(super) fn boot(
-    recovered: Recovered,
+    mut recovered: Recovered,
     restored: Option<Restored>,
     config: &Config,
     read_ahead: Option<ReadAhead>,
@@ -35,6 +35,7 @@ pub(super) fn boot(
             InitialMembership::Existing | InitialMembership::Alone => Boot::default(),
         });
     }
+    recovered.copy_kept_entries(config.limits.memory_bytes);
     let at = config.data_dir.display();
     let entries = recovered.entries.iter().cloned().map(|raw| {
         let (index, term) = (raw.index.0, raw.term.0);
