@@ -151,7 +151,7 @@ pub(crate) struct ServiceContext {
     pub(crate) metrics: Metrics,
     open_streams: Arc<OpenStreams>,
     cleanups: Cleanups,
-    admission: Admission,
+    pub(crate) admission: Admission,
     redirection: Arc<Redirection>,
     size_limit_log: Arc<SizeLimitLog>,
     /// What the autopilot shows, if there is one.

@@ -2,9 +2,10 @@
 //! of ours by the state as it lies in their files.
 
 use super::headers::PeerIdentity;
+use crate::admission::{Admission, KeptReader};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use keel_core::mvcc::{DamagedChunk, KvView};
+use keel_core::mvcc::KvView;
 use keel_core::node::Restored;
 use keel_core::raft::{Body, Message};
 use keel_core::state::{Checkpoint, StateEncoder, TRANSFER_VERSION};
@@ -19,7 +20,9 @@ use prost::Message as _;
 use std::convert::Infallible;
 use std::iter::Flatten;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use tonic::Status;
 
 /// The path to which a snapshot is posted.
 pub const PATH: &str = "/raft/snapshot";
@@ -54,7 +57,26 @@ pub struct SnapshotBody {
 #[derive(Debug)]
 enum Content {
     Database(Box<Export>),
-    Native(Box<Flatten<StateEncoder>>),
+    Native(Box<NativePieces>),
+}
+
+/// The frames of a state, in copies. A slice that waits in a connection would keep its file on the disk.
+#[derive(Debug)]
+struct NativePieces {
+    slices: Flatten<StateEncoder>,
+    /// What is left of the last slice.
+    rest: Bytes,
+}
+
+impl Iterator for NativePieces {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        if self.rest.is_empty() {
+            self.rest = self.slices.next()?;
+        }
+        Some(Bytes::copy_from_slice(&self.rest.split_to(self.rest.len().min(NATIVE_TURN))))
+    }
 }
 
 impl SnapshotBody {
@@ -85,7 +107,9 @@ impl SnapshotBody {
 
     /// The same without a message of raft.
     pub(crate) fn bare(state: &Checkpoint) -> SnapshotBody {
-        let content = Content::Native(Box::new(StateEncoder::new(state).flatten()));
+        let pieces =
+            NativePieces { slices: StateEncoder::new(state).flatten(), rest: Bytes::new() };
+        let content = Content::Native(Box::new(pieces));
         SnapshotBody { head: None, content, unrested: 0 }
     }
 }
@@ -137,25 +161,35 @@ impl HttpBody for SnapshotBody {
     }
 }
 
-/// A snapshot that fails, and so breaks its connection, if its store turns out to be damaged. etcd would
-/// install a database that merely ends early.
-pub(crate) struct VerifiedSnapshot {
-    pub(crate) body: SnapshotBody,
-    pub(crate) source: KvView,
+/// A snapshot that fails, and so breaks its connection, if writes need the disk space of its state or if that turns
+/// out to be damaged. etcd would install a database that merely ends early.
+pub(crate) struct KeptSnapshot(KeptReader<(SnapshotBody, KvView)>);
+
+impl KeptSnapshot {
+    /// Takes the caller's reference to the state, which would not give way.
+    pub(crate) fn new(
+        body: SnapshotBody,
+        state: Arc<Checkpoint>,
+        admission: &Admission,
+    ) -> KeptSnapshot {
+        KeptSnapshot(admission.keep_reader((body, state.kv.clone())))
+    }
 }
 
-impl HttpBody for VerifiedSnapshot {
+impl HttpBody for KeptSnapshot {
     type Data = Bytes;
-    type Error = DamagedChunk;
+    type Error = Status;
 
     fn poll_frame(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, DamagedChunk>>> {
-        Poll::Ready(match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
-            Some(Ok(frame)) => Some(Ok(frame)),
-            None => self.source.damage().map(Err),
-        })
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        self.0.read(|(body, source)| {
+            Poll::Ready(match ready!(Pin::new(body).poll_frame(cx)) {
+                Some(Ok(frame)) => Some(Ok(frame)),
+                None => source.damage().map(|it| Err(Status::data_loss(it.to_string()))),
+            })
+        })?
     }
 }
 

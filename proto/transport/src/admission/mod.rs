@@ -169,6 +169,15 @@ impl Admission {
         }
     }
 
+    /// Keeps a reader that has a view of its own, until writes need the disk space of that.
+    #[doc(hidden)]
+    pub fn keep_reader<T: Send + 'static>(&self, reader: T) -> KeptReader<T> {
+        match &self.member {
+            Some(member) => member.views.keep_reader(reader),
+            None => KeptReader::alone(reader),
+        }
+    }
+
     /// Ends all unfinished responses that read from a view. Returns the number of those views.
     #[doc(hidden)]
     pub fn release_views(&self) -> usize {

@@ -37,6 +37,7 @@ pub use snapshot::take as take_state;
 pub(super) use snapshot::{DatabaseImport, receive_database};
 
 use crate::Metrics;
+use crate::admission::Admission;
 use crate::peer::headers::PeerIdentity;
 use crate::peer::{Channel, PeerInput, StreamMessage};
 use keel_core::NodeId;
@@ -90,6 +91,8 @@ pub struct PeerLinks<H> {
     unknown_peers: BTreeMap<NodeId, PeerLink>,
     /// Removed members, to which the messages of the same turn are still sent.
     removed_peers: BTreeMap<NodeId, PeerLink>,
+    /// Holds the snapshots that are being sent.
+    admission: Admission,
     reader_shards: ReaderShards,
     routes: SharedRoutes,
 }
@@ -124,6 +127,7 @@ impl<H: Host> PeerLinks<H> {
             links,
             unknown_peers: strangers,
             removed_peers: parting,
+            admission: Admission::default(),
             reader_shards: ReaderShards::default(),
             routes: SharedRoutes::default(),
         }
@@ -133,6 +137,12 @@ impl<H: Host> PeerLinks<H> {
     #[must_use]
     pub(super) fn with_logger(self, logger: Logger) -> PeerLinks<H> {
         PeerLinks { logger, ..self }
+    }
+
+    /// The same links, whose snapshots give way when writes need their disk space.
+    #[must_use]
+    pub(super) fn with_admission(self, admission: Admission) -> PeerLinks<H> {
+        PeerLinks { admission, ..self }
     }
 
     /// The same links, which dial their peers where the autopilot finds them.
@@ -289,8 +299,8 @@ impl<H: Host> PeerLinks<H> {
         let Some(urls) = self.links.get(&to).map(|link| link.urls.clone()) else {
             return false;
         };
-        let sending =
-            self.host.spawn_guarded(snapshot::send(self.link_context(to, &urls), message, state));
+        let (way, admission) = (self.link_context(to, &urls), self.admission.clone());
+        let sending = self.host.spawn_guarded(snapshot::send(way, message, state, admission));
         if let Some(link) = self.links.get_mut(&to) {
             link.state = Some(sending);
         }

@@ -2,7 +2,8 @@
 
 use super::{LinkContext, SILENCE_TIMEOUT};
 use crate::Metrics;
-use crate::peer::snapshot::{PATH, SnapshotAnnouncement, SnapshotBody, VerifiedSnapshot, restored};
+use crate::admission::Admission;
+use crate::peer::snapshot::{KeptSnapshot, PATH, SnapshotAnnouncement, SnapshotBody, restored};
 use crate::peer::{DatabasePart, PeerInput, headers};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -28,9 +29,14 @@ const PAGE_MAX: usize = 64 * 1024;
 const QUEUED_PIECES: usize = 64;
 
 /// Sends a snapshot to a peer, and reports whether it has arrived.
-pub(super) async fn send<H: Host>(way: LinkContext<H>, message: Message, state: Arc<Checkpoint>) {
+pub(super) async fn send<H: Host>(
+    way: LinkContext<H>,
+    message: Message,
+    state: Arc<Checkpoint>,
+    admission: Admission,
+) {
     let (transfer, begun) = (way.metrics.sends_state(way.peer), way.time().now());
-    let result = post(&way, &message, &state).await;
+    let result = post(&way, &message, state, &admission).await;
     if let Err(error) = &result {
         way.metrics.lost(way.peer);
         let fields =
@@ -46,19 +52,20 @@ pub(super) async fn send<H: Host>(way: LinkContext<H>, message: Message, state: 
 async fn post<H: Host>(
     way: &LinkContext<H>,
     message: &Message,
-    state: &Checkpoint,
+    state: Arc<Checkpoint>,
+    admission: &Admission,
 ) -> io::Result<()> {
     let url = way.url().ok_or(io::ErrorKind::NotFound)?;
     let mut connection =
         way.time().within(way.dial_timeout, Connection::open(&way.host, &url)).await??;
     let is_native = way.time().within(SILENCE_TIMEOUT, takes_native(&mut connection)).await??;
     let body = if is_native {
-        SnapshotBody::native(&way.me, way.peer, message, state)
+        SnapshotBody::native(&way.me, way.peer, message, &state)
     } else {
         check_names(&state.auth).map_err(io::Error::other)?;
-        SnapshotBody::prepare(&way.me, way.peer, message, state).await
+        SnapshotBody::prepare(&way.me, way.peer, message, &state).await
     };
-    let sending = VerifiedSnapshot { body, source: state.kv.clone() };
+    let sending = KeptSnapshot::new(body, state, admission);
     let mut headers = way.me.request_headers(way.peer);
     let kind = HeaderValue::from_static("application/octet-stream");
     headers.insert(header::CONTENT_TYPE, kind);

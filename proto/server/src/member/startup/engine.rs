@@ -1,6 +1,7 @@
 //! The parts that a server has once: recovery, the node in its driver, and the handle to both.
 
 use super::actions::{self, InitialState};
+use crate::admission::Admission;
 use crate::api::shadow::Shadow;
 use crate::member::archive::{ArchiveEnd, ArchiveParts, ArchiveTurn};
 use crate::member::autopilot::{PeerHost, Pilot};
@@ -68,7 +69,7 @@ impl Engine {
         seed: u64,
         logger: &Logger,
         metrics: Metrics,
-        hubs: Vec<HubHandle>,
+        (hubs, admission): (Vec<HubHandle>, Admission),
         stop: Stop,
         recorder: OpenRecorder<'_>,
         shadow: Option<Shadow>,
@@ -188,6 +189,7 @@ impl Engine {
             urls.collect(),
         )
         .with_routes(routes.clone())
+        .with_admission(admission)
         .with_logger(logger.clone());
         let others = (1..config.shards.get()).filter(|_| has_dedicated_driver(config.shards.get()));
         let readers = others.map(|_| links.add_reader_shard()).collect();

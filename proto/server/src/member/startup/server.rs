@@ -95,6 +95,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
     let peer_host = PeerHost::new(host.clone());
     let mut pilot = Pilot::new(config, &peer_host.erased(), seed, &logger);
     let shadow = handover.as_ref().and_then(|handover| handover.startup.shadow());
+    let admission = Admission::new(config.limits.memory_bytes, Some(metrics.held_back()));
     let engine = Engine::make(
         config,
         (peer_host.clone(), pilot.as_mut()),
@@ -102,14 +103,13 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
         seed,
         &logger,
         metrics.clone(),
-        hubs.clone(),
+        (hubs.clone(), admission.clone()),
         stop.clone(),
         recorder,
         shadow.clone(),
     );
     let (engine, peers, driver) = engine.await?;
     let Engine { handle, info, finish, collector, archive } = engine;
-    let admission = Admission::new(config.limits.memory_bytes, Some(metrics.held_back()));
     host.spawn(holders::release_views(
         admission.clone(),
         handle.clone(),

@@ -5,7 +5,7 @@ use super::bodies::{JSON, RequestError, TEXT, collect};
 use crate::api::{CallerIdentity, page_response};
 use crate::peer::corruption::{self, HASH_REQUEST_MAX, HashResponse};
 use crate::peer::headers;
-use crate::peer::snapshot::SnapshotBody;
+use crate::peer::snapshot::{KeptSnapshot, SnapshotBody};
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::Body as HttpBody;
 use keel_core::command::AlarmKind;
@@ -86,7 +86,8 @@ impl PeerServerState {
         if state.alarms.contains(&(self.me.member, AlarmKind::Corrupt)) {
             return Err(unavailable(Status::data_loss("the cluster found its state corrupt")));
         }
-        Ok(Response::new(Body::new(SnapshotBody::bare(&state))))
+        let body = SnapshotBody::bare(&state);
+        Ok(Response::new(Body::new(KeptSnapshot::new(body, state, &self.shared.admission))))
     }
 
     /// Whether the cluster is being downgraded.
