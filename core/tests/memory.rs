@@ -3,7 +3,7 @@
 use allocation_counter::{measure, opt_out};
 use bytes::Bytes;
 use keel_core::command::{Delete, Put};
-use keel_core::disk::Lane;
+use keel_core::disk::{File, Lane};
 use keel_core::disk_budget::FreeSpace;
 use keel_core::lease::Lessor;
 use keel_core::mvcc::{Chunk, Compaction, Import, RestoredStore, Store};
@@ -343,7 +343,8 @@ fn a_follower_takes_no_entries_while_its_disk_space_is_freed() {
     let mut follower = Follower::start(boot(files(0, LeaseId::NONE, 0), None));
     let mut planner = Planner::create(Default::default());
     for (free, takes) in [(0, false), (u64::MAX, true)] {
-        let (free, view) = (FreeSpace::shared(free).with_unlinked(1 << 30), follower.node.view());
+        let free = FreeSpace::shared(free).with_unlinked([(File::State(1), 1 << 30)]);
+        let view = follower.node.view();
         for input in planner.review_space(Instant(0), free, &view, Default::default()) {
             follower.step(input);
         }

@@ -1,6 +1,7 @@
 //! The key space at one moment, as the store and its views hold it.
 
 use super::history::{History, VersionRef};
+use super::placement::Placement;
 use super::tree::Tree;
 use super::visit::Moment;
 use crate::command::{Keys, Put, Refusal};
@@ -32,6 +33,7 @@ pub(crate) struct State {
     /// The number of leases, where a node has said so.
     pub(super) leases: u64,
     pub(super) read_ahead: Option<super::ReadAhead>,
+    pub(super) placement: Placement,
 }
 
 /// The size of a store.

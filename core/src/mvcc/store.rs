@@ -7,6 +7,7 @@ use super::events;
 use super::history::History;
 use super::leased::LeasedKeys;
 use super::operations::{OperationCounter, Operations};
+use super::placement::Placement;
 use super::state::{State, Usage};
 use super::tree::Tree;
 use super::view::KvView;
@@ -58,6 +59,7 @@ impl Store {
             omitted: None,
             leases: 0,
             read_ahead: None,
+            placement: Placement::default(),
         };
         let operations = OperationCounter::default();
         let compactions = CompactionQueue::default();
@@ -163,6 +165,7 @@ impl Store {
     /// Serves a chunk from its copy in a mapped file. Returns `false` if the chunk has changed since.
     pub fn adopt(&mut self, chunk: &Chunk) -> bool {
         self.lending.withdraw_offer();
+        self.state.placement = Placement::default();
         self.state.history.adopt(chunk)
     }
 }

@@ -28,26 +28,34 @@ pub struct FreeSpace {
     is_shared: bool,
     /// The size of removed state files that still take space.
     pub(crate) unlinked: u64,
+    /// The highest number among those files.
+    pub(crate) newest_unlinked: Option<u64>,
 }
 
 impl FreeSpace {
     /// One file system holds everything.
     #[must_use]
     pub fn shared(bytes: u64) -> FreeSpace {
-        FreeSpace { log: bytes, state: bytes, is_shared: true, unlinked: 0 }
+        FreeSpace { log: bytes, state: bytes, is_shared: true, unlinked: 0, newest_unlinked: None }
     }
 
     /// The logs have their own.
     #[must_use]
     pub fn separate(log: u64, state: u64) -> FreeSpace {
-        FreeSpace { log, state, is_shared: false, unlinked: 0 }
+        FreeSpace { log, state, is_shared: false, unlinked: 0, newest_unlinked: None }
     }
 
-    /// The same while removed state files of this size still take space, as they do for the views that map them.
+    /// The same while removed files of these lengths still take space, as they do for the views that map them.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_unlinked(self, bytes: u64) -> FreeSpace {
-        FreeSpace { unlinked: bytes, ..self }
+    pub fn with_unlinked(mut self, files: impl IntoIterator<Item = (File, u64)>) -> FreeSpace {
+        for (file, len) in files {
+            if let File::State(number) = file {
+                self.unlinked += len;
+                self.newest_unlinked = self.newest_unlinked.max(Some(number));
+            }
+        }
+        self
     }
 
     /// The free bytes of the fuller one.

@@ -4,7 +4,7 @@ use keel_core::command::{Delete, Put};
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::disk_budget::FreeSpace;
 use keel_core::entry::{HardState, Write};
-use keel_core::mvcc::{Compaction, Store};
+use keel_core::mvcc::{Chunk, Compaction, Store};
 use keel_core::node::still;
 use keel_core::planner::{FileOptions, Planner};
 use keel_core::rng::Rng;
@@ -33,6 +33,8 @@ struct Member {
     now: Instant,
     /// The bytes written to state files.
     stored_bytes: u64,
+    /// Whether chunks were stored that the store has not heard of.
+    has_placed: bool,
 }
 
 impl Member {
@@ -51,6 +53,7 @@ impl Member {
             marks: 0,
             now: Instant(0),
             stored_bytes: 0,
+            has_placed: false,
         }
     }
 
@@ -73,13 +76,17 @@ impl Member {
                 DiskOp::Write { .. } | DiskOp::Sync { .. } | DiskOp::Publish { .. } => {}
             }
         }
-        self.planner.done(plan.id);
+        self.has_placed |= self.planner.done(plan.id).stored.is_some();
         true
     }
 
     /// Lets 10 ms pass, in which it measures its disk, begins the checkpoint that this calls for, and takes a step.
     fn work(&mut self, store: &mut Store, free: FreeSpace) {
         self.now = self.now.after(Duration::from_millis(10));
+        if std::mem::take(&mut self.has_placed) {
+            // This disk has no bytes, so the chunk is one that the store lacks.
+            store.adopt(&Chunk { number: u64::MAX, version: 1, bytes: Bytes::new() });
+        }
         for input in self.planner.review_space(self.now, free, &self.view(store), <_>::default()) {
             let Input::ReclaimDisk { defragments } = input else { continue };
             let mut next = defragments.then_some(0);
@@ -146,6 +153,15 @@ impl Member {
 
     fn size(&self) -> u64 {
         self.files.values().sum()
+    }
+
+    /// The free space of a disk on which a view keeps the state files among these.
+    fn free_beside_view(&self, capacity: u64, viewed: &BTreeMap<File, u64>) -> FreeSpace {
+        let is_kept =
+            |file: &File| matches!(file, File::State(_)) && !self.files.contains_key(file);
+        let kept = || viewed.iter().map(|(file, len)| (*file, *len)).filter(|it| is_kept(&it.0));
+        let used = self.size() + kept().map(|(_, len)| len).sum::<u64>();
+        FreeSpace::shared(capacity - used).with_unlinked(kept())
     }
 
     fn state_size(&self) -> u64 {
@@ -259,14 +275,12 @@ fn a_compaction_frees_a_disk_that_has_no_room_for_a_copy_of_what_it_keeps() {
 fn rewrites_never_fill_the_disk_and_wait_for_a_view_that_keeps_their_old_files() {
     let (mut member, mut store) = thinned();
     let (capacity, viewed) = (member.size() + 48 * MIB, member.files.clone());
+    let none = BTreeMap::new();
     for has_view in [true, false] {
         for _ in 0..5_000 {
-            let removed = viewed.iter().filter(|(file, _)| !member.files.contains_key(file));
-            let kept = removed.filter(|(file, _)| has_view && matches!(file, File::State(_)));
-            let kept = kept.map(|(_, len)| len).sum();
-            let free = FreeSpace::shared(capacity - member.size() - kept);
-            member.work(&mut store, free.with_unlinked(kept));
-            assert!(!member.planner.is_disk_full(), "{free:?}, and {kept} bytes are kept");
+            let free = member.free_beside_view(capacity, if has_view { &viewed } else { &none });
+            member.work(&mut store, free);
+            assert!(!member.planner.is_disk_full(), "{free:?}");
         }
         assert_eq!(member.size() > 90 * MIB, has_view, "{:?}", member.files);
     }
@@ -312,6 +326,28 @@ fn a_constant_store_is_overwritten_without_end_on_one_and_a_half_times_its_size(
 }
 
 #[test]
+fn files_that_no_view_holds_are_rewritten_beside_those_that_one_does() {
+    const KEYS: u64 = 1024;
+    let (mut member, mut store) = (Member::with(small_files()), Store::new());
+    let (mut viewed, mut _view, mut rng) = (BTreeMap::new(), None, Rng::new(1));
+    for nth in 0..12 * KEYS {
+        if nth == KEYS {
+            (viewed, _view) = (member.files.clone(), Some(store.view()));
+        }
+        let key = if nth < KEYS { nth } else { rng.next_u64() % KEYS };
+        member.put(&mut store, &sized_put(key, 8192), |it| it.free_beside_view(26 * MIB, &viewed));
+        assert!(!member.planner.is_disk_full(), "put {nth}: {:?}", member.files);
+        assert!(!member.planner.needs_views_released(member.now), "put {nth}");
+        if nth % 40 == 0 {
+            compact(&mut store);
+        }
+        if nth % 200 == 0 {
+            member.store(&store);
+        }
+    }
+}
+
+#[test]
 fn a_disk_is_full_only_of_live_data_and_then_comes_to_rest() {
     let (mut member, mut store) = (Member::with(small_files()), Store::new());
     let free = |it: &Member| FreeSpace::shared(24 * MIB - it.size());
@@ -344,8 +380,8 @@ fn tiny_commits_get_a_checkpoint_when_their_pages_fill_the_disk() {
 fn writes_wait_for_removed_files_and_are_refused_if_a_view_keeps_those() {
     let (mut member, mut store) = (Member::new(), Store::new());
     for (steps, holds, is_full) in [(1, true, false), (200, true, false), (300, false, true)] {
-        (0..steps)
-            .for_each(|_| member.work(&mut store, FreeSpace::shared(MIB).with_unlinked(32 * MIB)));
+        let free = FreeSpace::shared(MIB).with_unlinked([(File::State(1), 32 * MIB)]);
+        (0..steps).for_each(|_| member.work(&mut store, free));
         assert_eq!(
             (member.planner.holds_writes(), member.planner.is_disk_full()),
             (holds, is_full)
@@ -364,7 +400,7 @@ fn views_give_way_only_if_writes_have_waited_for_their_files() {
         (4096 * MIB, 32 * MIB, 600, false),
     ] {
         let (mut member, mut store) = (Member::new(), Store::new());
-        let free = FreeSpace::shared(free).with_unlinked(kept);
+        let free = FreeSpace::shared(free).with_unlinked([(File::State(1), kept)]);
         (0..steps).for_each(|_| member.work(&mut store, free));
         assert_eq!(
             member.planner.needs_views_released(member.now),

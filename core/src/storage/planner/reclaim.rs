@@ -54,7 +54,9 @@ impl Planner {
         let half_store = view.kv.usage().in_use.cast_unsigned() / 2;
         let room = budget.state_room(Rollback).min(half_store);
         let tolerated = room.max(self.files.file_bytes_min());
-        let matters = self.is_disk_short() && garbage.total() > tolerated && !mutant!(GarbageStays);
+        // What old views hold would have all other files rewritten for the least garbage.
+        let freeable = garbage.total() - self.files.held_garbage();
+        let matters = self.is_disk_short() && freeable > tolerated && !mutant!(GarbageStays);
         self.files.set_garbage_matters(matters);
         if !self.is_disk_short() {
             return None;

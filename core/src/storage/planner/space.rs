@@ -199,6 +199,7 @@ impl Planner {
         let free =
             free.without(demand_of(space.unreported.iter().map(|(file, len)| (*file, *len))));
         space.free = Some(if now < space.distrusts_until { FreeSpace::shared(0) } else { free });
+        self.files.review_held(&view.kv, free.newest_unlinked);
         space.rewrite_bytes = self.files.rewrite_bytes_max(store_bytes.cast_unsigned());
         // A deletion's tombstones are far larger than its entry.
         space.storing = space.storing.max(self.files.unwritten_bytes());
@@ -369,7 +370,7 @@ impl Planner {
         let budget = self.budget();
         self.log.set_room(budget.log_room(Essential));
         // A rewritten file stays on the disk while a view maps it: that of the checkpoint which it was copied
-        // from, or that of a slow backup. More rewrites would then only take room.
+        // from, or that of a slow backup. Rewrites of that view's other files would then only take room.
         let is_reserve_taken = self.space.unlinked() > self.space.rewrite_bytes / 2;
         self.files.set_room(budget.state_room(Essential), self.space.is_short && is_reserve_taken);
     }

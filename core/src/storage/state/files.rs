@@ -11,6 +11,7 @@ mod space;
 use super::Checkpoint;
 use super::codec::encode_leases_in_steps;
 use super::frame::{Frame, FrameKind};
+use super::held::HeldFiles;
 use super::image::{CheckpointImage, Chunks};
 use super::manifest::{LISTED_BYTES, LISTED_MAX, MANIFEST_BYTES, Manifest, encode_list};
 use super::retention::RetainedCheckpoints;
@@ -145,6 +146,7 @@ pub(crate) struct StateFiles {
     /// Why the last job was abandoned.
     pub(crate) damage: Option<DamagedChunk>,
     room: StateRoom,
+    held: HeldFiles,
 }
 
 impl StateFiles {
@@ -181,6 +183,7 @@ impl StateFiles {
             scrub: Scrub::default(),
             damage: None,
             room: StateRoom::UNLIMITED,
+            held: HeldFiles::default(),
         }
     }
 

@@ -9,6 +9,7 @@
 pub mod codec;
 mod files;
 mod frame;
+mod held;
 pub mod image;
 mod manifest;
 mod reception;

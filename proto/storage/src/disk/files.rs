@@ -149,7 +149,7 @@ impl Files {
             Some((found.dev(), about.f_bavail.saturating_mul(about.f_frsize)))
         };
         // Counted first, so that a file which is freed meanwhile is not missed by both.
-        let (unlinked, layout) = (self.unlinked.state_bytes(), self.dir.layout());
+        let (unlinked, layout) = (self.unlinked.list(), self.dir.layout());
         let [(log_device, log), (state_device, state)] =
             [layout.log_home(), layout.state_home()].map(|it| measure(it).unwrap_or((0, u64::MAX)));
         let free = match log_device == state_device {
@@ -477,8 +477,8 @@ impl Files {
         } else {
             fs::remove_file(self.path(file)).map_err(fail)?;
             self.sync_parent_dir(file)?;
-            let frees_state = matches!(file, File::State(_)) && about.nlink() == 1;
-            self.unlinked.add(handle, readers, if frees_state { about.len() } else { 0 });
+            let freed = if about.nlink() == 1 { about.len() } else { 0 };
+            self.unlinked.add(file, handle, readers, freed);
         }
         self.free_unlinked(file)
     }

@@ -6,11 +6,12 @@
 
 use super::map::Readers;
 use crate::DataDir;
+use keel_core::disk::File;
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Bytes that are freed in one step.
 const FREE_STEP_BYTES: u64 = 4 * 1024 * 1024;
@@ -19,46 +20,52 @@ const FREE_STEP_BYTES: u64 = 4 * 1024 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct UnlinkedFiles {
     files: Mutex<Vec<UnlinkedFile>>,
-    state_bytes: AtomicU64,
+    /// What each of them will free, until it is freed completely.
+    lens: Mutex<BTreeMap<File, u64>>,
 }
 
 #[derive(Debug)]
 struct UnlinkedFile {
+    file: File,
     handle: Arc<fs::File>,
     readers: Readers,
-    state_bytes: u64,
 }
 
 impl UnlinkedFiles {
-    /// Adds a file after its removal. `state_bytes` is what it will free, if it is a state file.
-    pub(super) fn add(&self, handle: Arc<fs::File>, readers: Readers, state_bytes: u64) {
-        self.state_bytes.fetch_add(state_bytes, SeqCst);
-        let file = UnlinkedFile { handle, readers, state_bytes };
-        self.files.lock().unwrap_or_else(PoisonError::into_inner).push(file);
+    /// Adds a file after its removal, with the bytes that it will free.
+    pub(super) fn add(&self, file: File, handle: Arc<fs::File>, readers: Readers, bytes: u64) {
+        if bytes > 0 {
+            lock(&self.lens).insert(file, bytes);
+        }
+        lock(&self.files).push(UnlinkedFile { file, handle, readers });
     }
 
-    /// The size of the state files that are not freed completely.
-    pub(super) fn state_bytes(&self) -> u64 {
-        self.state_bytes.load(SeqCst)
+    /// The files that are not freed completely, with their lengths.
+    pub(super) fn list(&self) -> BTreeMap<File, u64> {
+        lock(&self.lens).clone()
     }
 
     /// Frees the files that have no readers. Calls `give_way` with the number of bytes after each
     /// step.
     pub(super) fn free_unused(&self, dir: &DataDir, give_way: impl Fn(u64)) -> io::Result<()> {
         let idle: Vec<_> = {
-            let mut removed = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut removed = lock(&self.files);
             let idle = |it: &mut UnlinkedFile| {
                 Arc::strong_count(&it.handle) == 1 && it.readers.is_unused()
             };
             removed.extract_if(.., idle).collect()
         };
         let mut result = Ok(());
-        for UnlinkedFile { handle, state_bytes, .. } in idle {
+        for UnlinkedFile { file, handle, .. } in idle {
             result = result.and_then(|()| truncate(&handle, dir, &give_way));
-            self.state_bytes.fetch_sub(state_bytes, SeqCst);
+            lock(&self.lens).remove(&file);
         }
         result
     }
+}
+
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn truncate(handle: &fs::File, dir: &DataDir, give_way: impl Fn(u64)) -> io::Result<()> {

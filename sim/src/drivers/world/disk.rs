@@ -236,7 +236,7 @@ impl Disk for WorldDisk {
 
     fn free_space(&self) -> FreeSpace {
         let device = self.machine.device.borrow();
-        FreeSpace::shared(device.free_bytes()).with_unlinked(device.mappings.unlinked_bytes())
+        FreeSpace::shared(device.free_bytes()).with_unlinked(device.mappings.unlinked())
     }
 
     fn reclaim(&self) {}
@@ -254,13 +254,7 @@ impl Disk for WorldDisk {
             path: file.name(),
             source,
         })?;
-        // The checks of other runs keep old views, which would take the member's room.
-        let is_mapped = self.context.knobs.holders > 0 && matches!(file, File::State(_));
-        Ok(if is_mapped {
-            self.machine.device.borrow_mut().mappings.map(file, bytes)
-        } else {
-            bytes
-        })
+        Ok(self.machine.device.borrow_mut().mappings.map(file, bytes))
     }
 
     fn read_uncached(&mut self, file: File, part: Range<u64>) -> UncachedRead {

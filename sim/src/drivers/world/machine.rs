@@ -176,6 +176,20 @@ impl Machine {
         self.tripped.get()
     }
 
+    /// Keeps the checks from taking the member's room: a checkpoint moves the chunks of the state that they have
+    /// looked at, without a new entry.
+    pub(super) fn release_removed_files(&self) {
+        if self.device.borrow().mappings.unlinked().next().is_none() {
+            return;
+        }
+        if let Some((looked, handle)) =
+            self.looked.borrow_mut().as_mut().zip(self.handle.borrow().as_ref())
+            && handle.status().applied == looked.index
+        {
+            *looked = handle.latest();
+        }
+    }
+
     /// The process has ended, with or without a power failure.
     pub(super) fn on_process_end(&self, power: bool) {
         self.handle.take();

@@ -308,6 +308,7 @@ impl World {
             return Err(Violation::new("assertion", message));
         }
         stepped.map_err(|error| Violation::new("assertion", error.to_string()))?;
+        self.machines.iter().for_each(|machine| machine.release_removed_files());
         if self.patience.is_over() {
             return Err(Violation::new("livelock", "the run exceeds its time limit"));
         }

@@ -5,11 +5,18 @@ use keel_core::disk::File;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+/// Only slices count as readers, so a copy of the device keeps no file of the original.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Mappings {
-    readers: BTreeMap<File, Arc<()>>,
-    /// With their lengths.
-    unlinked: Vec<(Weak<()>, u64)>,
+    readers: BTreeMap<File, Weak<()>>,
+    unlinked: Vec<UnlinkedFile>,
+}
+
+#[derive(Clone, Debug)]
+struct UnlinkedFile {
+    file: File,
+    len: u64,
+    readers: Weak<()>,
 }
 
 struct MappedSlice {
@@ -26,22 +33,20 @@ impl AsRef<[u8]> for MappedSlice {
 impl Mappings {
     /// Makes bytes of a file keep that file.
     pub(crate) fn map(&mut self, file: File, bytes: Bytes) -> Bytes {
-        Bytes::from_owner(MappedSlice {
-            bytes,
-            _reader: Arc::clone(self.readers.entry(file).or_default()),
-        })
+        let readers = self.readers.entry(file).or_default();
+        let reader = readers.upgrade().unwrap_or_default();
+        *readers = Arc::downgrade(&reader);
+        Bytes::from_owner(MappedSlice { bytes, _reader: reader })
     }
 
     pub(super) fn unlink(&mut self, file: File, len: u64) {
-        self.unlinked.extend(self.readers.remove(&file).map(|it| (Arc::downgrade(&it), len)));
-        self.unlinked.retain(|(readers, _)| readers.strong_count() > 0);
+        let readers = self.readers.remove(&file).unwrap_or_default();
+        self.unlinked.push(UnlinkedFile { file, len, readers });
+        self.unlinked.retain(|it| it.readers.strong_count() > 0);
     }
 
-    pub(crate) fn unlinked_bytes(&self) -> u64 {
-        self.unlinked
-            .iter()
-            .filter(|(readers, _)| readers.strong_count() > 0)
-            .map(|(_, len)| len)
-            .sum()
+    /// The removed files that still take space, with their lengths.
+    pub(crate) fn unlinked(&self) -> impl Iterator<Item = (File, u64)> {
+        self.unlinked.iter().filter(|it| it.readers.strong_count() > 0).map(|it| (it.file, it.len))
     }
 }

@@ -269,8 +269,8 @@ impl Device {
 
     fn used_bytes(&self) -> u64 {
         let images = self.files.values().chain(self.unpublished.values());
-        let held =
-            self.quarantine.used_bytes() + self.mappings.unlinked_bytes() + self.recorded_bytes;
+        let unlinked: u64 = self.mappings.unlinked().map(|(_, len)| len).sum();
+        let held = self.quarantine.used_bytes() + unlinked + self.recorded_bytes;
         images.map(|image| image.len as u64).sum::<u64>() + self.etcds.used_bytes() + held
     }
 
@@ -323,7 +323,9 @@ impl Device {
 
     /// Removes all files but etcd's.
     pub fn remove_own_files(&mut self) {
-        self.files.clear();
+        for (file, image) in std::mem::take(&mut self.files) {
+            self.mappings.unlink(file, image.len as u64);
+        }
         // As a real start does. A new log repeats the seeds of the old, whose batches would pass as its own.
         self.recycled = None;
         self.share_usage();
@@ -390,6 +392,7 @@ impl Device {
     /// The process ends: the page cache survives.
     pub fn lose_process(&mut self) {
         self.unpublished.clear();
+        self.mappings = Mappings::default();
         self.etcds.lose_process();
     }
 
@@ -403,6 +406,7 @@ impl Device {
             }
         }
         self.unpublished.clear();
+        self.mappings = Mappings::default();
         for image in self.files.values_mut() {
             image.lose_power(random);
         }

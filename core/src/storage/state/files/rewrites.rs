@@ -1,4 +1,5 @@
-//! Which state file is rewritten next: the deadest of those that are wasteful, and whose copy fits.
+//! Which state file is rewritten next: the deadest of those that are wasteful, and whose copy fits. On a short
+//! disk, files that an old view holds are left out.
 
 use super::StateFiles;
 use crate::storage::disk_budget::FILES_PER_ROOM;
@@ -14,6 +15,11 @@ impl StateFiles {
     /// The bytes that rewrites can free.
     pub(crate) fn garbage(&self) -> u64 {
         self.usage.files.values().map(FileUsage::garbage).sum()
+    }
+
+    /// The part of that which has to wait for old views.
+    pub(crate) fn held_garbage(&self) -> u64 {
+        self.usage.files.range(..self.first_rewritable()).map(|(_, file)| file.garbage()).sum()
     }
 
     /// Whether rewrites would follow a checkpoint, and free space.
@@ -49,7 +55,8 @@ impl StateFiles {
 
     fn victims(&self) -> impl Iterator<Item = (u64, &FileUsage)> {
         let longest = self.file_bytes_max();
-        let files = self.usage.files.iter().map(|(number, file)| (*number, file));
+        let files =
+            self.usage.files.range(self.first_rewritable()..).map(|(number, it)| (*number, it));
         files.filter(move |&(number, file)| {
             let is_open = self.open.as_ref().is_some_and(|open| open.number == number);
             let is_wasteful = self.is_condemned(number, longest)
@@ -57,8 +64,12 @@ impl StateFiles {
                 || self.room.garbage_matters && file.garbage() > 0;
             let allocated = if is_open { 0 } else { self.room_in_open_file() };
             let needed = (file.live + self.file_bytes_min()).saturating_sub(allocated);
-            is_wasteful && needed <= self.room.bytes && !self.room.pauses_rewrites
+            is_wasteful && needed <= self.room.bytes
         })
+    }
+
+    fn first_rewritable(&self) -> u64 {
+        if self.room.spares_held_files { self.held.end() } else { 0 }
     }
 
     /// Whether a file is much too long, or a defragmentation rewrites it.

@@ -2,6 +2,7 @@
 
 use super::{Chunks, Frame, JobInFlight, StateFiles};
 use crate::limits::PAGE;
+use crate::mvcc::KvView;
 use crate::storage::disk::File;
 use crate::storage::disk_budget::FILES_PER_ROOM;
 use crate::storage::state::frame::FRAME_BYTES;
@@ -17,8 +18,8 @@ pub(super) struct StateRoom {
     is_starved: bool,
     /// Whether files are rewritten although most of them is live.
     pub garbage_matters: bool,
-    /// Whether rewrites wait until the files of earlier ones have left the disk.
-    pub pauses_rewrites: bool,
+    /// Whether there is no room for copies that free nothing, as those of held files do.
+    pub spares_held_files: bool,
 }
 
 impl StateRoom {
@@ -26,13 +27,18 @@ impl StateRoom {
         bytes: u64::MAX,
         is_starved: false,
         garbage_matters: false,
-        pauses_rewrites: false,
+        spares_held_files: false,
     };
 }
 
 impl StateFiles {
-    pub(crate) fn set_room(&mut self, bytes: u64, pauses_rewrites: bool) {
-        (self.room.bytes, self.room.pauses_rewrites) = (bytes, pauses_rewrites);
+    pub(crate) fn set_room(&mut self, bytes: u64, spares_held_files: bool) {
+        (self.room.bytes, self.room.spares_held_files) = (bytes, spares_held_files);
+    }
+
+    /// Takes the current view, and the newest of the removed files that still take space.
+    pub(crate) fn review_held(&mut self, view: &KvView, newest_unlinked: Option<u64>) {
+        self.held.review(view, self.next_file, newest_unlinked);
     }
 
     pub(crate) fn set_garbage_matters(&mut self, matters: bool) {

@@ -375,6 +375,8 @@ impl<H: Host> MemberFiles<H> {
         let mut input = None;
         if let Some((mark, placed)) = done.stored {
             notes.checkpoint_synced(now.since(self.bulk));
+            // The planner has to see the view after this, to know which files it holds.
+            self.planner.expire_space();
             input = Some(Input::Stored { mark, chunks: self.chunks(placed)? });
         }
         // The disk writes a large commit while the one before it is applied.
