@@ -95,7 +95,7 @@ knobs! {
     "sessions", sessions: u64 as u64 = 0, in 0..=10_000, on WORLD | TURMOIL | REAL;
     /// Whether each member has naive clients, which must fare no worse than in a twin run with `redirect 0`: 0 or 1.
     "naive", naive: u64 as u64 = 0, in 0..=1, on WORLD;
-    /// Whether hanging downloads, lists and archives, a recording and a quarantine hold disk space. A steady writer must fare no worse than in a twin run without them: 0 or 1.
+    /// Whether hanging streams and archives, a recording and a quarantine hold disk space. A steady writer must fare no worse than in a twin run without them: 0 or 1.
     "holders", holders: u64 as u64 = 0, in 0..=1, on WORLD;
     /// Whether the members have `--redirect-clients`: 0 or 1.
     "redirect", redirect: u64 as u64 = 1, in 0..=1, on WORLD;

@@ -1,20 +1,20 @@
 //! Twin runs: whatever holds disk space for something else costs no write.
 //!
-//! A writer overwrites and compacts a store on small disks. In one twin, downloads, lists and the archive hang at
-//! random points, a recording grows on the same disk, and a repair has left its copy there.
+//! A writer overwrites and compacts a store on small disks. In one twin, streams and the archive hang at random points,
+//! a recording grows on the same disk, and a repair has left its copy there. If the scenario fills the disks, the writer
+//! ends before that, and every removed file then has to go.
 
 use super::context::RunContext;
 use super::machine::Machine;
 use super::net::WorldNet;
+use super::stalls::{QUEUE, StreamKind, stall};
 use super::{World, on_a_thread, size};
 use crate::clients::grpc::{Connection, Testbed, origin};
-use crate::language::Scenario;
+use crate::language::{Action, Scenario};
 use crate::machine::device::Device;
 use crate::machine::member::CLUSTER;
 use crate::machine::random::Random;
 use crate::run::{Report, Timeline, Violation};
-use http::Request;
-use http_body_util::{BodyExt, Full};
 use keel_core::autopilot::{CopyLabel, QuarantineReason};
 use keel_core::disk::{DiskOp, File};
 use keel_core::{Boot, Config, Input, Instant, Node, NodeId, Order, Reply};
@@ -30,12 +30,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::sleep;
 use tonic::Status;
-use tonic::body::Body;
-use tonic::codegen::Service;
 
-/// The calls that hang, with their framed requests: a snapshot, and a list of all keys.
-const READS: [(&str, &[u8]); 2] =
-    [("Maintenance/Snapshot", b"\0\0\0\0\0"), ("KV/Range", b"\0\0\0\0\x06\x0a\x01\0\x12\x01\0")];
+/// How long a member with a full disk may take to free its removed files.
+const RELEASE_MAX: Duration = Duration::from_secs(3);
+
+/// How long before the disks are filled the writer begins its last write.
+const LAST_WRITE_LEAD: Duration = Duration::from_secs(1);
 
 /// Returns the run with the holders.
 pub(super) fn run(scenario: &Scenario, filmed: bool) -> (Report, Timeline) {
@@ -46,6 +46,7 @@ pub(super) fn run(scenario: &Scenario, filmed: bool) -> (Report, Timeline) {
             world.start_steady_writer(shared);
             if has_holders {
                 world.start_holders();
+                world.expect_release();
             }
         };
         (on_a_thread(scenario, None, filmed, prepare), refusal)
@@ -65,8 +66,10 @@ impl World {
     fn start_steady_writer(&mut self, refusal: Arc<OnceLock<String>>) {
         let (net, running) = (WorldNet::of_clients(&self.context), Rc::new(()));
         self.application = Some(Rc::downgrade(&running));
+        let end = self.filled_at().map(|at| at.saturating_sub(LAST_WRITE_LEAD));
+        let end = Instant(0).after(end.unwrap_or(self.scenario.knobs.run));
         self.scheduler.spawn_client(async move {
-            if let Err(why) = overwrite_and_compact(&net).await {
+            if let Err(why) = overwrite_and_compact(&net, end).await {
                 net.context.log_event("a write fails");
                 refusal.get_or_init(|| why.message().into());
             }
@@ -94,16 +97,43 @@ impl World {
                     has_ended: false,
                 })));
             }
-            for _ in 0..random.below(5) {
-                let (net, member, read) =
-                    (WorldNet::of_clients(&self.context), machine.at, *random.pick(&READS));
-                let (delay, frames) = (random.span(knobs.run / 2), random.below(20));
-                self.scheduler.spawn_client(async move {
-                    sleep(delay).await;
-                    hang_in_read(&net, member, read, frames).await;
-                });
+            for kind in StreamKind::ALL {
+                if random.happens(600) {
+                    self.start_stall(machine, kind, Random::stream(random.number(), "stall"));
+                }
             }
         }
+    }
+
+    fn start_stall(&self, machine: &Rc<Machine>, kind: StreamKind, mut random: Random) {
+        let (net, machine) = (WorldNet::of_clients(&self.context), Rc::clone(machine));
+        let delay = random.span(self.scenario.knobs.run / 2);
+        self.scheduler.spawn_client(async move {
+            sleep(delay).await;
+            let compacted = machine.looked.borrow().as_ref().map_or(1, |it| it.kv.compacted());
+            stall(&net, machine.at, kind, compacted.max(1), random).await;
+        });
+    }
+
+    /// A single file that is held stops no write, so this looks at the files themselves.
+    fn expect_release(&self) {
+        let Some(filled_at) = self.filled_at() else { return };
+        let (context, machines) = (Rc::clone(&self.context), self.machines.clone());
+        self.scheduler.spawn_client(async move {
+            sleep(filled_at + RELEASE_MAX).await;
+            for machine in machines.iter().filter(|it| it.device.borrow().full) {
+                let held = Vec::from_iter(machine.device.borrow().mappings.unlinked());
+                if !held.is_empty() {
+                    let what = format!("{} holds {held:?} on a full disk", machine.name());
+                    context.record_violation(Violation::new("space", what));
+                }
+            }
+        });
+    }
+
+    fn filled_at(&self) -> Option<Duration> {
+        let mut actions = self.scenario.actions.iter();
+        actions.find(|(_, action)| matches!(action, Action::FillDisk(_))).map(|(at, _)| *at)
     }
 }
 
@@ -119,14 +149,14 @@ fn leave_copy(device: &mut Device, id: NodeId, len: u64) {
 }
 
 /// Never retries.
-async fn overwrite_and_compact(net: &WorldNet) -> Result<(), Status> {
+async fn overwrite_and_compact(net: &WorldNet, end: Instant) -> Result<(), Status> {
     let knobs = net.knobs();
     sleep(knobs.election_timeout() * 4).await;
     let mut client = KvClient::with_origin(Connection::open(net, 0).await?, origin());
     let mut random = Random::stream(knobs.seed, "steady writer");
-    while net.now() < Instant(0).after(knobs.run) {
+    while net.now() < end {
         let (key, value) = (
-            random.below(knobs.keys).to_string().into(),
+            format!("{QUEUE}/{}", random.below(knobs.keys)).into(),
             vec![b'v'; size(knobs.value_size)].into(),
         );
         let put = client.put(pb::PutRequest { key, value, ..Default::default() }).await?;
@@ -137,26 +167,6 @@ async fn overwrite_and_compact(net: &WorldNet) -> Result<(), Status> {
         sleep(knobs.think).await;
     }
     Ok(())
-}
-
-/// Takes so many frames of a response, and no more. Returns if the call fails or ends before.
-async fn hang_in_read(
-    net: &WorldNet,
-    member: usize,
-    (method, message): (&str, &'static [u8]),
-    frames: u64,
-) -> Option<()> {
-    let mut connection = Connection::with_small_window(net, member).await.ok()?;
-    let request = Request::post(format!("http://keel/etcdserverpb.{method}"))
-        .header("content-type", "application/grpc");
-    let request =
-        request.body(Body::new(Full::<bytes::Bytes>::from(message))).expect("it is valid");
-    let mut response = connection.call(request).await.ok()?;
-    for _ in 0..=frames {
-        response.frame().await?.ok()?;
-    }
-    net.context.log_event(&format!("a client of {method} hangs"));
-    std::future::pending().await
 }
 
 /// Holds what an archive does whose store hangs from time to time: the log since then, and a checkpoint.

@@ -36,6 +36,7 @@ mod roster;
 mod scheduler;
 #[doc(hidden)]
 pub mod site;
+mod stalls;
 mod tcp;
 mod testbed;
 pub(crate) mod twins;
