@@ -179,6 +179,9 @@ impl Planner {
     /// unless the older segments take more than `bytes_max`.
     pub fn hold_log(&mut self, after: Index, bytes_max: u64) {
         self.log.hold(after, bytes_max);
+        if self.next_id == 1 {
+            self.log.avoid_another_segment();
+        }
     }
 
     /// The number of entries that wait for the log's next plan; `None` if no write is queued.

@@ -244,6 +244,23 @@ fn many_short_lives_leave_few_segments() {
     }
 }
 
+/// The archive never learns what it has, so it holds every segment.
+#[test]
+fn starts_add_no_segments_to_those_that_an_archive_holds() {
+    let mut world = World::new(FileOptions { segment_bytes: 1 << 20, ..options() });
+    world.held_after = Some(Index(0));
+    let counts = [(); 2].map(|()| {
+        for _ in 0..10 {
+            live(&mut world, Append(1, 40));
+            world.settle();
+            world.runner.disk.kill();
+            world.restart().expect("a crash is no damage");
+        }
+        world.runner.disk.files().len()
+    });
+    assert_eq!(counts[0], counts[1]);
+}
+
 /// A random bit of the state files is changed. If the newest checkpoint is damaged and an older
 /// retained one is not, the member continues from that and the log.
 #[test]

@@ -103,6 +103,8 @@ pub(crate) struct World {
     pub(crate) chunks: BTreeMap<u64, ImageChunk>,
     pub(crate) next_chunk: u64,
     pub(crate) lineage: u64,
+    /// The entry after which an archive holds the log, from each start on.
+    pub(crate) held_after: Option<Index>,
 }
 
 impl World {
@@ -122,6 +124,7 @@ impl World {
             chunks: BTreeMap::new(),
             next_chunk: 0,
             lineage: 0,
+            held_after: None,
         }
     }
 
@@ -289,6 +292,9 @@ impl World {
     pub(crate) fn restart_with_space(&mut self, free: u64) -> Result<(), Damage> {
         let (mut planner, recovered) = recover(&self.runner.disk, &self.options)?;
         planner.set_free_space(free);
+        if let Some(after) = self.held_after {
+            planner.hold_log(after, u64::MAX);
+        }
         if let Err(why) = self.check(&recovered) {
             panic!("{why}");
         }

@@ -1,4 +1,4 @@
-//! A start on a full disk: the log continues in files that exist.
+//! A start on a full disk, or one of many beside an archive: the log continues in files that exist.
 //!
 //! It continues in its newest segment, and after that in the one that was created in advance. Headers
 //! of batches that were never synced are erased first: behind new batches they could pass as the
@@ -6,7 +6,7 @@
 
 use super::record::{FIRST_BATCH, zeros};
 use super::seal::Seal;
-use super::{BatchInFlight, LogPlanner, OpenSegment, RecoveredLog, SpareSegment};
+use super::{BatchInFlight, LogPlanner, OpenSegment, RecoveredLog, SpareSegment, round_up};
 use crate::limits::PAGE;
 use crate::storage::disk::{DiskOp, File};
 use alloc::vec;
@@ -64,6 +64,16 @@ impl LogPlanner {
             (self.seal, self.ends_with_commit) = (Seal::Missing { idle_since: None }, true);
         }
         true
+    }
+
+    /// Before the first plan of a log whose segments are held. A new one could not replace them, so each start of a
+    /// crash loop would add one. A process that has outgrown its first segment was in no such loop.
+    pub(crate) fn avoid_another_segment(&mut self) {
+        let tail = self.in_place.as_ref().and_then(|it| it.tail);
+        let is_first = tail.is_some_and(|tail| tail.len <= round_up(self.next_bytes(0), PAGE));
+        if is_first && self.segments.len() > self.options.segments_kept {
+            self.start_in_place();
+        }
     }
 
     /// The first plan of a start that continues in the newest segment.
