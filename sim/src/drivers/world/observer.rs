@@ -153,6 +153,9 @@ impl World {
             "a state file is damaged and will be rewritten; check the disk" => {
                 self.context.log_event(&format!("{} finds a damaged state file", machine.name()));
             }
+            "waiting for disk space for this member's new state" => {
+                self.context.log_event(&format!("{} has fetched a state in vain", machine.name()));
+            }
             "imported etcd's data directory" => {
                 self.context.log_event(&format!("{} imports etcd's files", machine.name()));
             }

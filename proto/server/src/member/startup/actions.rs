@@ -7,6 +7,7 @@ mod room;
 pub use read::InitialState;
 
 use super::failure::AttemptError;
+use super::repair::FetchError;
 use super::{join, peer_reports, rejoin, repair};
 use crate::member::autopilot::{PeerHost, Pilot, label_files, label_of, outcome};
 use crate::member::config::{AutopilotConfig, Config, InitialMembership};
@@ -34,6 +35,7 @@ use keel_host::{Failure, Host, Logger, Time};
 use keel_wire::files::restore::raised;
 use keel_wire::messages::convert::after_whole_log;
 use read::ReadMember;
+use room::RoomShortage;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,7 +121,9 @@ struct Kept {
     import: Option<Box<PendingImport>>,
     member: Option<ReadMember>,
     fetched: Option<(NodeId, FirstState)>,
-    /// Whether that state is a peer's.
+    /// Why the last fetch has failed, if it was for lack of disk space.
+    shortage: Option<RoomShortage>,
+    /// Whether the fetched state is a peer's.
     is_from_peer: bool,
     /// What the files in place hold, if they were read.
     label: CopyLabel,
@@ -177,11 +181,7 @@ impl Starter<'_> {
                 StartAction::Withdraw(is_withdrawn) => {
                     self.pilot.iter().for_each(|pilot| pilot.withdraw(is_withdrawn))
                 }
-                StartAction::Fetch(source) => match self.fetch(source).await {
-                    Ok(fetched) => event = self.keep_if_it_fits(phase, fetched).await?,
-                    Err(AttemptError::Transient(why)) => event = StartEvent::Failed(why),
-                    Err(AttemptError::Permanent(failure)) => return Err(failure),
-                },
+                StartAction::Fetch(source) => event = self.fetch_if_it_fits(phase, source).await?,
                 StartAction::Install => self.install(phase).await?,
                 StartAction::Record(stage) => record(self.disk, stage)?,
                 StartAction::Quarantine(reason) => self.quarantine(reason).await?,
@@ -329,13 +329,14 @@ impl Starter<'_> {
             StateSource::Join { id, cluster, peer, url } => {
                 self.show(format!("joining, with the state of {url}"));
                 let state = repair::copy(host, self.disk, config, (cluster, id), peer, &url).await;
-                let unread = |why| format!("waiting for the state of {url}: {why}");
+                let unread =
+                    |why: FetchError| why.during(&format!("waiting for the state of {url}"));
                 return Ok((id, state.map_err(unread)?));
             }
             StateSource::Repair { id, cluster } => {
                 self.show(format!("joining as member {id}"));
                 let state = repair::fetch(host, self.disk, config, id, &cluster).await;
-                return Ok((id, state.map_err(|why| format!("waiting to be repaired: {why}"))?));
+                return Ok((id, state.map_err(|why| why.during("waiting to be repaired"))?));
             }
             StateSource::Bootstrap { id, cluster, members } => {
                 (id, cluster, members, empty_state())
@@ -455,8 +456,11 @@ impl Starter<'_> {
             return pilot.pause().await;
         }
         if phase == StartPhase::Repairing {
-            let fields = [("error", reason.into()), ("advice", refusal::STALLED_REPAIR.into())];
-            self.logger.warn("the other members cannot send their state yet", &fields);
+            // A shortage was logged when it was found.
+            if self.kept.shortage.as_ref().is_none_or(|it| it.reason != reason) {
+                let fields = [("error", reason.into()), ("advice", refusal::STALLED_REPAIR.into())];
+                self.logger.warn("the other members cannot send their state yet", &fields);
+            }
             return self.host.time().sleep(REPAIR_PAUSE).await;
         }
         if reason != self.kept.logged_wait {

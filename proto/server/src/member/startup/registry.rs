@@ -73,7 +73,7 @@ impl Registry {
                     continue;
                 }
                 Err(AttemptError::Permanent(failure)) => return Err(failure),
-                Err(AttemptError::Transient(trouble)) => trouble,
+                Err(trouble) => trouble.to_string(),
             };
             let fields = [("endpoint", endpoint.as_str().into()), ("error", trouble.into())];
             logger.warn("the request to the discovery service failed", &fields);

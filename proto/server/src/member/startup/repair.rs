@@ -4,12 +4,13 @@
 mod error;
 mod over_peer_port;
 
+pub(super) use error::FetchError;
+
 use super::actions::FirstState;
 use crate::member::config::Config;
 use crate::member::links::GrpcConnection;
 use crate::peer::headers::PeerIdentity;
 use crate::peer::snapshot::{copy_path, repair_path};
-use error::FetchError;
 use keel_core::NodeId;
 use keel_core::members::Cluster;
 use keel_core::node::{Named, Restored, repaired};
@@ -73,6 +74,7 @@ async fn fetch_from_any<H: Host>(
             match over_peer_port::fetch(to_peers, disk, me, *id, (url, &repair_path())).await {
                 Ok(Some(state)) => return Ok(state),
                 Ok(None) => {}
+                Err(why) if why.is_out_of_space() => return Err(why),
                 Err(why) => {
                     // One that knows the request would refuse a client, too.
                     is_ours |= !matches!(why, FetchError::Unreachable(_));
@@ -83,6 +85,7 @@ async fn fetch_from_any<H: Host>(
         for url in member.client_urls.iter().filter(|_| !is_ours) {
             match fetch_snapshot(to_clients, disk, remote.id, *id, url).await {
                 Ok(state) => return Ok(state),
+                Err(why) if why.is_out_of_space() => return Err(why),
                 Err(why) => drop(first_error.get_or_insert(why.at(url))),
             }
         }

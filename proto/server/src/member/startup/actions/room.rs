@@ -3,12 +3,25 @@
 use super::{FirstState, Starter};
 use crate::member::autopilot::outcome;
 use crate::member::monitor::holders::delete_copy;
-use keel_core::NodeId;
+use crate::member::startup::failure::AttemptError;
 use keel_core::autopilot::CopyLabel;
 use keel_core::disk_budget::{Demand, DiskBudget, Shortfall, SpacePriority};
 use keel_core::members::Cluster;
-use keel_core::startup::{StartEvent, StartPhase};
-use keel_host::Failure;
+use keel_core::startup::{StartEvent, StartPhase, StateSource};
+use keel_core::{Instant, NodeId};
+use keel_host::{Failure, Host, Time};
+use std::time::Duration;
+
+/// How long a member that lacks room waits for more before it fetches the state again, which may have shrunk.
+const REFETCH_INTERVAL: Duration = Duration::from_secs(300);
+
+/// A state has not fitted. Another download would only load the peers, until there is more room.
+pub(super) struct RoomShortage {
+    /// The free bytes with which it may fit.
+    needed: u64,
+    until: Instant,
+    pub(super) reason: String,
+}
 
 impl Starter<'_> {
     /// A repair needs room for its first record, and for a download of unknown size. So copies go as soon as the peers
@@ -28,33 +41,69 @@ impl Starter<'_> {
         self.make_room(2 * in_place.max(newest.bytes), &lists).await.ok()
     }
 
-    /// Otherwise each start would quarantine another incomplete state.
-    pub(super) async fn keep_if_it_fits(
+    /// Fetches a state, unless the last one has shown that it would not fit.
+    pub(super) async fn fetch_if_it_fits(
         &mut self,
         phase: StartPhase,
-        fetched: (NodeId, FirstState),
+        source: StateSource,
     ) -> Result<StartEvent, Failure> {
+        let (free, now) = (self.disk.free_space().state(), self.host.time().now());
+        self.kept.shortage.take_if(|it| free >= it.needed || now >= it.until);
+        if let Some(shortage) = &self.kept.shortage {
+            return Ok(StartEvent::Failed(shortage.reason.clone()));
+        }
+        let (missing, why) = match self.fetch(source).await {
+            Ok(fetched) => match self.keep_if_it_fits(fetched).await {
+                Ok(()) => return Ok(StartEvent::Done),
+                Err(Shortfall { needed, free, .. }) => {
+                    // The free space would mislead: it grows when the fetched copy is dropped.
+                    let mebibytes = (needed - free).div_ceil(1 << 20);
+                    (needed - free, format!("free another {mebibytes} MiB of disk space"))
+                }
+            },
+            // The state is written once more beside its download.
+            Err(why @ AttemptError::NoRoom) => {
+                (free.max(1), format!("{why}: free twice the store's size of disk space"))
+            }
+            Err(AttemptError::Transient(why)) => return Ok(StartEvent::Failed(why)),
+            Err(AttemptError::Permanent(failure)) => return Err(failure),
+        };
+        self.await_room(phase, free.saturating_add(missing), &why)
+    }
+
+    /// Otherwise each start would quarantine another incomplete state.
+    async fn keep_if_it_fits(&mut self, fetched: (NodeId, FirstState)) -> Result<(), Shortfall> {
         let (_, (_, state)) = &fetched;
         let data = state.kv.usage().in_use.cast_unsigned();
         // The last state file may stay nearly empty.
         let needed = data + data.min(self.config.files.state_bytes);
-        let Err(shortfall) = self.make_room(needed, &[&state.cluster]).await else {
-            self.kept.fetched = Some(fetched);
-            return Ok(StartEvent::Done);
-        };
+        self.make_room(needed, &[&state.cluster]).await?;
+        self.kept.fetched = Some(fetched);
+        Ok(())
+    }
+
+    /// A member that takes the state from elsewhere stays, since each new process would download it again.
+    fn await_room(
+        &mut self,
+        phase: StartPhase,
+        needed: u64,
+        why: &str,
+    ) -> Result<StartEvent, Failure> {
         let at = self.config.data_dir.display();
-        // The free space would mislead: it grows when the fetched copy is dropped.
-        let missing = (shortfall.needed - shortfall.free).div_ceil(1 << 20);
-        let why = format!(
-            "{at}: cannot write the member's new state: free another {missing} MiB of disk space, for example by moving any member.damaged-N to another disk"
+        let mut reason = format!(
+            "{at}: cannot write the member's new state: {why}, for example by moving any member.damaged-N to another disk"
         );
         match phase {
             // Only a process that runs can delete its copies for the operator.
-            StartPhase::Vacant => {
-                Ok(StartEvent::Failed(format!("{why}; see `etcdctl autopilot quarantine list`")))
-            }
-            _ => Err(Failure::new(why)),
+            StartPhase::Vacant => reason += "; see `etcdctl autopilot quarantine list`",
+            StartPhase::Repairing => {}
+            _ => return Err(Failure::new(reason)),
         }
+        let fields = [("error", reason.as_str().into())];
+        self.logger.warn("waiting for disk space for this member's new state", &fields);
+        let until = self.host.time().now().after(REFETCH_INTERVAL);
+        self.kept.shortage = Some(RoomShortage { needed, until, reason: reason.clone() });
+        Ok(StartEvent::Failed(reason))
     }
 
     /// Deletes copies whose repair all these member lists know, until the bytes fit.

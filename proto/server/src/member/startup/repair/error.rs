@@ -1,5 +1,6 @@
 //! Why a member has not got a state from the others. Each attempt is repeated later.
 
+use crate::member::startup::failure::AttemptError;
 use keel_wire::files::FileError;
 use std::io;
 use thiserror::Error;
@@ -45,6 +46,25 @@ impl FetchError {
     /// Adds the peer's URL.
     pub(super) fn at(self, url: &str) -> FetchError {
         FetchError::At { url: url.to_owned(), why: Box::new(self) }
+    }
+
+    /// Whether this member's disk is the cause, so that no other peer would help.
+    pub(super) fn is_out_of_space(&self) -> bool {
+        match self {
+            FetchError::At { why, .. } => why.is_out_of_space(),
+            FetchError::Io(error) | FetchError::Database(FileError::Spill(error)) => {
+                error.kind() == io::ErrorKind::StorageFull
+            }
+            _ => false,
+        }
+    }
+
+    /// The failure of the attempt, with what the member was doing.
+    pub(in crate::member::startup) fn during(self, activity: &str) -> AttemptError {
+        match self.is_out_of_space() {
+            true => AttemptError::NoRoom,
+            false => AttemptError::Transient(format!("{activity}: {self}")),
+        }
     }
 }
 
