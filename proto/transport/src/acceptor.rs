@@ -3,7 +3,10 @@
 use crate::admission::Admission;
 use crate::balancer::{AcceptedConnection, AssignedConnection, ConnectionLimit, ShardConnections};
 use crate::connection::{ClientConnection, Transport};
+use crate::gate::{Classify, Gate, Gated};
 use crate::listener::Listener;
+use crate::page_turns::PageTurns;
+use crate::seats::Seats;
 use crate::service::Service;
 use crate::write_batch::batch_writes;
 use hyper_util::rt::TokioIo;
@@ -38,6 +41,7 @@ pub struct PortServer<H> {
     /// Whether the executor interrupts a task that always finds work.
     pub interrupts_loops: bool,
     pub transport: Transport,
+    pub classify: Classify,
     /// Secures the connections, if the listener uses TLS. It may be optional.
     pub tls: Option<Acceptor>,
     /// The approximate number of connections that are served at once. Half as many may be in a handshake.
@@ -72,21 +76,30 @@ impl<H: Host> PortServer<H> {
     ) {
         let (server, limit) = (Rc::new(self), share.limit.clone());
         let cutter = ConnectionCutter(Stop::new());
+        let turns = Rc::new(PageTurns::new());
+        let giver = Rc::clone(&turns);
+        let _giver = server.host.spawn_guarded(async move { giver.give().await });
         let begin = |AssignedConnection { socket, peer, slot }| {
             let stream = match L::serve(socket) {
                 Ok(stream) => stream,
                 Err(error) => return server.log_accept_error(&error),
             };
             let (serving, service, cut) = (Rc::clone(&server), service.clone(), cutter.0.clone());
+            let seat = limit.seats.as_ref().map(Seats::take);
+            let gate = Rc::new(Gate::new(server.classify, Rc::clone(&turns), seat));
             let task = async move {
                 let (stream, batch) = batch_writes(stream, serving.traffic.clone());
                 let peer = peer.to_string();
                 let connection = serving.connection(&peer);
-                let service = |certificate: Option<&str>| service(&peer, certificate);
+                let service = |certificate: Option<&str>| Gated {
+                    gate: Rc::clone(&gate),
+                    service: Rc::new(service(&peer, certificate)),
+                };
                 tokio::select! {
                     biased;
                     () = cut.triggered() => {}
                     () = connection.serve(TokioIo::new(stream), service, move |cx| batch.send(cx)) => {}
+                    () = gate.evicted(serving.host.time()) => {}
                 }
                 drop(connection);
                 drop(slot);

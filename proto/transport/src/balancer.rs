@@ -11,6 +11,7 @@
 
 use crate::admission::{Slot, Slots};
 use crate::descriptors::FEW_CONNECTIONS;
+use crate::seats::Seats;
 use keel_host::yield_now;
 use std::future::pending;
 use std::net::SocketAddr;
@@ -74,16 +75,19 @@ pub struct ConnectionLimit<S> {
     most: u32,
     /// What it may hold whatever the other listeners do, so that probes and operators still get through.
     pub(crate) own_slots: Arc<Slots>,
+    /// Set if the listener closes connections to stay below the limit.
+    pub(crate) seats: Option<Seats>,
 }
 
 impl<S> Clone for ConnectionLimit<S> {
     fn clone(&self) -> ConnectionLimit<S> {
-        let ConnectionLimit { accepted, permits, most, own_slots } = self;
+        let ConnectionLimit { accepted, permits, most, own_slots, seats } = self;
         ConnectionLimit {
             accepted: accepted.clone(),
             permits: Arc::clone(permits),
             most: *most,
             own_slots: Arc::clone(own_slots),
+            seats: seats.clone(),
         }
     }
 }
@@ -198,6 +202,15 @@ pub fn new_shard_connections<S>(shards: usize, connections: usize) -> Vec<ShardC
     with_permits(shards, most.min(CONNECTIONS_MAX), connections)
 }
 
+/// The parts of all shards in a peer port with about this many connections in all, of which raft's are reserved.
+#[must_use]
+pub fn new_peer_connections<S>(shards: usize, connections: usize) -> Vec<ShardConnections<S>> {
+    let mut shares = new_shard_connections(shards, connections.div_ceil(shards));
+    let seats = Seats::new(connections);
+    shares.iter_mut().for_each(|share| share.limit.seats = Some(seats.clone()));
+    shares
+}
+
 fn with_permits<S>(shards: usize, most: u32, connections: usize) -> Vec<ShardConnections<S>> {
     let (shards, arrivals): (Vec<_>, Vec<_>) =
         (0..shards).map(|_| mpsc::unbounded_channel()).unzip();
@@ -207,6 +220,7 @@ fn with_permits<S>(shards: usize, most: u32, connections: usize) -> Vec<ShardCon
     let limit = ConnectionLimit {
         accepted: sender,
         own_slots: Slots::new(FEW_CONNECTIONS),
+        seats: None,
         permits: Arc::new(Semaphore::new(most as usize)),
         most,
     };

@@ -1,7 +1,7 @@
 //! Serves the connections of clients within a memory budget, for a member and for the gRPC proxy.
 //!
 //! ```text
-//!   Listener ─► acceptor ─► balancer ─► connection (TLS) ─┬─ http2 ────────────┬─► Service
+//!   Listener ─► acceptor ─► balancer ─► connection (TLS) ─┬─ http2 ────────────┬─► gate ─► Service
 //!                                                         └─ hyper's HTTP/1.1 ─┘
 //! ```
 //!
@@ -26,18 +26,22 @@ pub mod deadline;
 pub mod descriptors;
 #[doc(hidden)]
 pub mod frequent;
+#[doc(hidden)]
+pub mod gate;
 mod http1_pacing;
 mod http2;
 #[doc(hidden)]
 pub mod listener;
 #[doc(hidden)]
 pub mod metrics;
+mod page_turns;
 #[doc(hidden)]
 pub mod paths;
 #[doc(hidden)]
 pub mod request_size;
 #[doc(hidden)]
 pub mod rpcs;
+mod seats;
 #[doc(hidden)]
 pub mod service;
 mod shared_stream;

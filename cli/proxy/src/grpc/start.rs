@@ -30,6 +30,7 @@ use keel_transport::balancer::shares;
 use keel_transport::budget::ClientBudget;
 use keel_transport::connection::Transport;
 use keel_transport::descriptors;
+use keel_transport::gate::RequestClass;
 use keel_transport::listener::ListenAddress;
 use keel_transport::timing::{SlowThresholds, Timing};
 use keel_wire::messages::urls::{socket_path, split_host_port, target};
@@ -276,6 +277,7 @@ impl GrpcProxy {
             spawn: ClientHost::spawn_boxed,
             interrupts_loops: true,
             transport: Transport::new(streams, pings, server.is_some(), TokioTimer::new(), true),
+            classify: RequestClass::by_content_type,
             tls: server.map(|server| Acceptor::new(server, Endpoint::Client)),
             connections: share.connections,
             admission: if service.serves_grpc { admission } else { admission.for_probes() },

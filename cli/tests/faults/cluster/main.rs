@@ -4,6 +4,7 @@
 mod autopilot;
 mod autopilot_restore;
 mod beneath;
+mod bounds;
 mod compaction;
 mod corruption;
 mod desired;

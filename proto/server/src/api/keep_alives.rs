@@ -140,6 +140,12 @@ impl PendingRenewal {
 /// Renews a lease if the user has the permission.
 async fn renew_as(context: ServiceContext, by: CallerIdentity, id: i64) -> Result<i64, Status> {
     context.admit_use(&by, Use::Renew(LeaseId(id))).await?;
+    let status = context.handle.status();
+    if status.leader == status.id
+        && let Some(ttl) = renew_here_with_others(&context, id).await?
+    {
+        return Ok(ttl);
+    }
     renew(context, id).await
 }
 
@@ -158,10 +164,21 @@ async fn renew(context: ServiceContext, id: i64) -> Result<i64, Status> {
         if let Some(ttl) = forward_renewal(&context, id).await? {
             return Ok(ttl);
         }
-        if let Some(ttl) = renew_here(&context, id).await? {
+        if let Some(ttl) = renew_here_with_others(&context, id).await? {
             return Ok(ttl);
         }
     }
+}
+
+/// Like [`renew_here`], but in a batch if the node can: all renewals that have waited for an election come at once.
+async fn renew_here_with_others(context: &ServiceContext, id: i64) -> Result<Option<i64>, Status> {
+    if let Some(batched) = context.handle.renew_in_batch(LeaseId(id))
+        && let Some(ttl) = batched.await
+    {
+        context.metrics.leases_renewed(1);
+        return Ok(Some(ttl));
+    }
+    renew_here(context, id).await
 }
 
 /// Renews a lease at this member's node. `None` if another member leads.

@@ -66,6 +66,7 @@ use http_body_util::BodyExt;
 use keel_core::{Instant, Refusal, Term, View};
 use keel_host::{Host, Logger};
 use keel_transport::frequent::ENCODING;
+use keel_transport::gate::RequestClass;
 use keel_transport::paths;
 use keel_wire::messages::grpc_call::{GrpcCall, GrpcResponse, is_grpc};
 use keel_wire::messages::refusal;
@@ -398,6 +399,14 @@ impl Services {
             Some(large) => large.complete(to_etcd_error(context, response)),
             None => to_etcd_error(context, response),
         })
+    }
+}
+
+/// The class of a client's request: those of the JSON gateway are calls, too.
+pub(crate) fn classify(request: &Request<RequestBody>) -> RequestClass {
+    match gateway::is_gateway_path(request.uri().path()) {
+        true => RequestClass::Call,
+        false => RequestClass::by_content_type(request),
     }
 }
 

@@ -63,7 +63,7 @@ impl LeaderClient {
     ///
     /// # Errors
     ///
-    /// There was no response in time, or too many requests are pending.
+    /// There was no response in time, or the member stops.
     pub async fn request_page(
         &self,
         path: impl Into<String>,
@@ -96,10 +96,9 @@ impl LeaderClient {
 
     async fn put(&self, what: LeaderRequest) -> Result<LeaderResponse, Refusal> {
         let (answer, response) = oneshot::channel();
-        match self.0.try_send(LeaderCall { request: what, reply_to: answer }) {
-            Ok(()) => response.await.unwrap_or(Err(Refusal::Stopped)),
-            Err(mpsc::error::TrySendError::Full(_)) => Err(Refusal::TooManyRequests),
-            Err(mpsc::error::TrySendError::Closed(_)) => Err(Refusal::Stopped),
-        }
+        // A burst waits for room, since an error would end its streams. The receiver never waits for the leader.
+        let sent = self.0.send(LeaderCall { request: what, reply_to: answer }).await;
+        sent.map_err(|_| Refusal::Stopped)?;
+        response.await.unwrap_or(Err(Refusal::Stopped))
     }
 }

@@ -1,8 +1,11 @@
-//! Many lease renewals in one request, which etcd does not have: eight little-endian bytes for
-//! each.
+//! The leader's pages about leases. One of them takes many renewals in one request, which etcd does not have: eight
+//! little-endian bytes for each.
 
-/// The leader's page for them.
+/// That page.
 pub(crate) const PATH: &str = "/keel/leases";
+/// etcd's pages for one renewal, and for the remaining time of a lease.
+pub(crate) const RENEWAL_PATH: &str = "/leases";
+pub(crate) const LOOKUP_PATH: &str = "/leases/internal";
 /// The maximum of leases in one request.
 pub(crate) const LEASES_MAX: usize = 4096;
 

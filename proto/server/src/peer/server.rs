@@ -14,6 +14,7 @@ use bodies::{JSON, RequestError, TEXT, method};
 use http::{Method, Request, Response, StatusCode};
 use http_body::Body as HttpBody;
 use keel_core::NodeId;
+use keel_transport::gate::RequestClass;
 use keel_wire::messages::raft::ONE_TERM_PATH;
 use keel_wire::messages::{VERSION, members};
 use std::collections::BTreeSet;
@@ -21,6 +22,9 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tonic::body::Body;
 use tonic::codegen::StdError;
+
+/// How the paths of the endless responses begin.
+const STREAM_PREFIX: &str = "/raft/stream/";
 
 /// Answers requests of peers; clones share its state.
 #[derive(Clone)]
@@ -86,6 +90,17 @@ impl PeerServer {
     }
 }
 
+/// The class of a peer's request. Leases expire if their renewals wait, so those are calls.
+pub(crate) fn classify<B>(request: &Request<B>) -> RequestClass {
+    match request.uri().path() {
+        "/raft" | ONE_TERM_PATH | super::snapshot::PATH => RequestClass::Raft,
+        leases::PATH | leases::RENEWAL_PATH | leases::LOOKUP_PATH => RequestClass::Call,
+        path if path.starts_with(STREAM_PREFIX) => RequestClass::Raft,
+        path if path.starts_with(super::snapshot::STATE_PREFIX) => RequestClass::Raft,
+        _ => RequestClass::Page,
+    }
+}
+
 impl PeerServerState {
     async fn route<B>(&self, request: Request<B>) -> Result<Response<Body>, RequestError>
     where
@@ -97,7 +112,7 @@ impl PeerServerState {
             return self.relay(request).await;
         }
         let path = request.uri().path().to_owned();
-        if let Some(rest) = path.strip_prefix("/raft/stream/") {
+        if let Some(rest) = path.strip_prefix(STREAM_PREFIX) {
             method(&request, Method::GET)?;
             return self.stream(request.headers(), rest).await;
         }
@@ -140,7 +155,7 @@ impl PeerServerState {
                 method(&request, Method::GET)?;
                 self.hash_kv(request).await
             }
-            "/leases" => {
+            leases::RENEWAL_PATH => {
                 method(&request, Method::POST)?;
                 self.keep_alive(request).await
             }
@@ -148,7 +163,7 @@ impl PeerServerState {
                 method(&request, Method::POST)?;
                 self.keep_all_alive(request).await
             }
-            "/leases/internal" => {
+            leases::LOOKUP_PATH => {
                 method(&request, Method::POST)?;
                 self.time_to_live(request).await
             }

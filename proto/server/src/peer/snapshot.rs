@@ -26,9 +26,12 @@ use tonic::Status;
 
 /// The path to which a snapshot is posted.
 pub const PATH: &str = "/raft/snapshot";
+/// How the paths begin at which a member asks for a state.
+pub(super) const STATE_PREFIX: &str = "/keel/state/";
+
 /// The path at which a member that repairs itself asks for a state, in the format that it names.
 pub(crate) fn repair_path() -> String {
-    format!("/keel/state/{TRANSFER_VERSION}")
+    format!("{STATE_PREFIX}{TRANSFER_VERSION}")
 }
 
 /// The path at which a member that has never run asks for any committed state.

@@ -2,32 +2,29 @@
 
 use super::SharedRoutes;
 use super::keep_alives::KeepAliveBatch;
+use super::leader_pool::{Lane, LaneKind, LeaderPool};
 use crate::Handle;
 use crate::node::{LeaderCall, LeaderRequest, LeaderResponse, ReplyTo};
 use crate::peer::headers::{PeerIdentity, ask_to_relay};
+use crate::peer::leases;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Method, StatusCode};
-use keel_core::{NodeId, Refusal};
+use keel_core::{Instant, NodeId, Refusal};
 use keel_host::http1::{Connection, full, read_response_body};
 use keel_host::{Host, Time};
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Mutex, mpsc};
 
 /// The pause between two attempts, as in etcd.
-const PAUSE: Duration = Duration::from_millis(50);
+pub(super) const PAUSE: Duration = Duration::from_millis(50);
 /// The response about leases of a member that does not lead.
 const NOT_PRIMARY: &[u8] = b"not a primary lessor";
 /// The largest response, in bytes. It may have all keys of a lease, so it is what gRPC can pass on.
 const ANSWER_MAX: usize = i32::MAX as usize;
-/// The page with the remaining time of a lease, and the most requests for it at once. Each takes a descriptor here
-/// and at the leader, and a client can ask thousands of times over one connection.
-const LOOKUP_PAGE: &str = "/leases/internal";
-const LOOKUPS_MAX: usize = 32;
 
 /// Forwards the requests of services, each with this timeout.
 pub async fn serve_leader_calls<H: Host>(
@@ -37,10 +34,10 @@ pub async fn serve_leader_calls<H: Host>(
     asks: mpsc::Receiver<LeaderCall>,
     patience: Duration,
 ) {
-    route_leader_calls(host, me, handle, asks, patience, SharedRoutes::default()).await;
+    route_leader_calls(host, me, handle, asks, patience, SharedRoutes::default(), None).await;
 }
 
-/// The same, to where the autopilot finds the leader.
+/// The same, to where the autopilot finds the leader, and within a limit of file descriptors.
 pub(in crate::member) async fn route_leader_calls<H: Host>(
     host: H,
     me: PeerIdentity,
@@ -48,27 +45,49 @@ pub(in crate::member) async fn route_leader_calls<H: Host>(
     mut asks: mpsc::Receiver<LeaderCall>,
     patience: Duration,
     routes: SharedRoutes,
+    descriptors: Option<u64>,
 ) {
     let asker = Rc::new(LeaderRequester {
         host: host.clone(),
         me,
         handle,
         routes,
-        request_timeout: patience,
-        idle: RefCell::default(),
-        lookups: Semaphore::new(LOOKUPS_MAX),
+        pool: LeaderPool::new(descriptors),
+        is_failing: Cell::new(false),
+        last_retry: Mutex::new(Instant(0)),
         renewals: KeepAliveBatch::default(),
     });
-    while let Some(LeaderCall { request: what, reply_to: answer }) = asks.recv().await {
-        match what {
+    let closer = Rc::clone(&asker);
+    let _closer =
+        host.spawn_guarded(async move { closer.pool.close_idle(closer.host.time()).await });
+    while let Some(LeaderCall { request, reply_to }) = asks.recv().await {
+        let waiter = Waiter { reply_to, deadline: host.time().now().after(patience) };
+        match request {
             LeaderRequest::Page { path, body } => {
-                asker.clone().ask_page(PageRequest::new(path, body), answer)
+                asker.ask_page(PageRequest::new(path, body), waiter)
             }
-            LeaderRequest::Renew(lease) => asker.renew(lease, answer),
+            LeaderRequest::Renew(lease) => asker.renew(lease, waiter),
             LeaderRequest::Promote(learner, token) => {
-                asker.clone().ask_page(PageRequest::promotion(learner, token), answer);
+                asker.ask_page(PageRequest::promotion(learner, token), waiter);
             }
         }
+    }
+}
+
+/// A service that waits for the leader's response.
+pub(super) struct Waiter {
+    reply_to: ReplyTo,
+    pub(super) deadline: Instant,
+}
+
+impl Waiter {
+    pub(super) fn is_gone(&self) -> bool {
+        self.reply_to.is_closed()
+    }
+
+    pub(super) fn reply(self, response: Result<LeaderResponse, Refusal>) {
+        // The client may have gone since.
+        let _ = self.reply_to.send(response);
     }
 }
 
@@ -97,6 +116,15 @@ impl PageRequest {
         let is_retried = |status: StatusCode, _: &[u8]| status.is_server_error();
         PageRequest { path, body: Bytes::new(), token, is_retried }
     }
+
+    fn kind(&self) -> LaneKind {
+        match self.path.as_str() {
+            leases::PATH => LaneKind::Batch,
+            leases::RENEWAL_PATH => LaneKind::Renewal,
+            leases::LOOKUP_PATH => LaneKind::Lookup,
+            _ => LaneKind::Other,
+        }
+    }
 }
 
 /// What all requests have in common.
@@ -105,68 +133,99 @@ pub(super) struct LeaderRequester<H> {
     pub(super) me: PeerIdentity,
     pub(super) handle: Handle,
     routes: SharedRoutes,
-    request_timeout: Duration,
-    /// Idle connections, by URL.
-    idle: RefCell<BTreeMap<String, Vec<Connection>>>,
-    lookups: Semaphore,
+    pub(super) pool: LeaderPool,
+    /// Whether the last attempt of any request has failed.
+    is_failing: Cell<bool>,
+    /// Held by the request that is retried next.
+    last_retry: Mutex<Instant>,
     pub(super) renewals: KeepAliveBatch,
 }
 
 impl<H: Host> LeaderRequester<H> {
     /// Posts a request to a page of the leader, in a task of its own.
-    pub(super) fn ask_page(self: Rc<Self>, request: PageRequest, answer: ReplyTo) {
-        let host = self.host.clone();
-        host.spawn(async move {
+    pub(super) fn ask_page(self: &Rc<Self>, request: PageRequest, mut waiter: Waiter) {
+        let asker = Rc::clone(self);
+        self.host.spawn(async move {
+            let time = asker.host.time();
+            let left = waiter.deadline.since(time.now());
             let asked = async {
-                let _permit = match request.path.as_str() {
-                    LOOKUP_PAGE => self.lookups.acquire().await.ok(),
-                    _ => None,
+                // Only open calls wait for a lane, and the memory budget bounds those.
+                let lane = tokio::select! {
+                    biased;
+                    lane = asker.pool.lane(request.kind()) => lane,
+                    () = waiter.reply_to.closed() => return None,
                 };
-                loop {
-                    let response = self.once(&request).await;
-                    if let Some(LeaderResponse::Page(..)) = &response {
-                        return response;
-                    }
-                    // A new leader may not be certain of it yet, not even this member: then the
-                    // service tries its own node next, and comes back if that refuses.
-                    self.host.time().sleep(PAUSE).await;
-                    if response.is_some() {
-                        return response;
-                    }
-                }
+                Some(asker.ask_until_answered(lane, &request).await)
             };
-            let response = self.host.time().within(self.request_timeout, asked).await;
-            let response =
-                response.ok().flatten().ok_or_else(|| match self.handle.status().leader {
-                    NodeId::NONE => Refusal::NoLeader,
-                    _ => Refusal::Timeout,
-                });
-            // The client may have gone since.
-            let _ = answer.send(response);
+            let response = time.within(left, asked).await.ok().flatten();
+            waiter.reply(response.ok_or_else(|| asker.timeout()));
         });
     }
 
-    /// One attempt at all URLs of the current leader, or of the relay to it.
-    async fn once(&self, request: &PageRequest) -> Option<LeaderResponse> {
-        let leader = self.upstream();
-        if leader == NodeId::NONE {
-            return None;
+    /// The error of a request that has had no response in time.
+    pub(super) fn timeout(&self) -> Refusal {
+        match self.handle.status().leader {
+            NodeId::NONE => Refusal::NoLeader,
+            _ => Refusal::Timeout,
         }
-        if leader == self.me.member {
-            return Some(LeaderResponse::SelfIsLeader);
+    }
+
+    async fn ask_until_answered(
+        &self,
+        mut lane: Lane<'_>,
+        request: &PageRequest,
+    ) -> LeaderResponse {
+        loop {
+            let leader = self.upstream();
+            if leader == self.me.member {
+                self.is_failing.set(false);
+                drop(lane);
+                // It may not be certain of that yet: the service tries its own node next, and comes back if that refuses.
+                self.host.time().sleep(PAUSE).await;
+                return LeaderResponse::SelfIsLeader;
+            }
+            if let Some((status, body)) = self.ask_at_any_url(&mut lane, leader, request).await {
+                return LeaderResponse::Page(status, body);
+            }
+            self.back_off().await;
         }
-        for url in &self.urls(leader)? {
-            match self.while_it_leads(leader, self.ask(leader, url, request)).await {
-                Ok((status, body)) if (request.is_retried)(status, &body) => {}
-                Ok((status, body)) => return Some(LeaderResponse::Page(status, body)),
-                Err(_) => {}
+    }
+
+    /// Pauses before a retry. While all attempts fail, the requests take turns, so the leader gets one retry in each
+    /// pause however many wait. The first success lets all go on.
+    async fn back_off(&self) {
+        let time = self.host.time();
+        time.sleep(PAUSE).await;
+        let mut last_retry = self.last_retry.lock().await;
+        if self.is_failing.get() && time.now() < last_retry.after(PAUSE) {
+            time.sleep_until(last_retry.after(PAUSE)).await;
+        }
+        *last_retry = time.now();
+    }
+
+    /// One attempt at all URLs of the leader, or of the relay to it. `None` if it calls for another.
+    pub(super) async fn ask_at_any_url(
+        &self,
+        lane: &mut Lane<'_>,
+        leader: NodeId,
+        request: &PageRequest,
+    ) -> Option<(StatusCode, Bytes)> {
+        for url in &self.urls(leader).unwrap_or_default() {
+            let post = async |connection: &mut _| self.post(connection, leader, request).await;
+            if let Ok((status, body)) =
+                self.while_it_leads(leader, lane.exchange(&self.host, url, post)).await
+                && !(request.is_retried)(status, &body)
+            {
+                self.is_failing.set(false);
+                return Some((status, body));
             }
         }
+        self.is_failing.set(true);
         None
     }
 
     /// Where to dial a member, if it is listed.
-    pub(super) fn urls(&self, peer: NodeId) -> Option<Vec<String>> {
+    fn urls(&self, peer: NodeId) -> Option<Vec<String>> {
         Some(self.routes.urls(peer, &self.handle.latest().cluster.members.get(&peer)?.peer_urls))
     }
 
@@ -176,7 +235,7 @@ impl<H: Host> LeaderRequester<H> {
 
     /// Waits for a response for as long as this member follows the leader or relay that was asked: one that
     /// is stalled or cut off never responds, but its successor does.
-    pub(super) async fn while_it_leads<T>(
+    async fn while_it_leads<T>(
         &self,
         leader: NodeId,
         answer: impl Future<Output = io::Result<T>>,
@@ -193,16 +252,12 @@ impl<H: Host> LeaderRequester<H> {
         }
     }
 
-    pub(super) async fn ask(
+    async fn post(
         &self,
+        connection: &mut Connection,
         leader: NodeId,
-        url: &str,
         request: &PageRequest,
     ) -> io::Result<(StatusCode, Bytes)> {
-        let mut connection = match self.take_idle_connection(url) {
-            Some(connection) => connection,
-            None => Connection::open(&self.host, url).await?,
-        };
         let PageRequest { path, body, token, .. } = request;
         let mut headers = self.me.request_headers(leader);
         if self.handle.relay() == Some(leader) {
@@ -210,22 +265,7 @@ impl<H: Host> LeaderRequester<H> {
         }
         headers.extend(token.clone().map(|token| (AUTHORIZATION, token)));
         let response = connection.send(Method::POST, path, headers, full(body.clone())).await?;
-        let status = response.status();
-        let body = read_response_body(response, ANSWER_MAX).await?;
-        self.idle.borrow_mut().entry(url.to_owned()).or_default().push(connection);
-        Ok((status, body))
-    }
-
-    /// An idle connection that is still open.
-    fn take_idle_connection(&self, url: &str) -> Option<Connection> {
-        let mut idle = self.idle.borrow_mut();
-        let idle = idle.get_mut(url)?;
-        while let Some(connection) = idle.pop() {
-            if connection.is_open() {
-                return Some(connection);
-            }
-        }
-        None
+        Ok((response.status(), read_response_body(response, ANSWER_MAX).await?))
     }
 }
 
@@ -235,7 +275,7 @@ mod tests {
 
     #[test]
     fn a_call_about_a_lease_goes_on_until_a_leader_has_decided() {
-        let request = PageRequest::new(LOOKUP_PAGE, Bytes::new());
+        let request = PageRequest::new(leases::LOOKUP_PATH, Bytes::new());
         for (status, body, is_retried) in [
             (StatusCode::OK, "", false),
             (StatusCode::NOT_FOUND, "lease not found\n", false),

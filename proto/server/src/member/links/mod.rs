@@ -17,6 +17,7 @@
 mod forwarded;
 mod grpc;
 mod keep_alives;
+mod leader_pool;
 mod leader_requests;
 pub(super) mod member_list;
 mod pipeline;

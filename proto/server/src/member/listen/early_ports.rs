@@ -15,7 +15,7 @@ use super::http_server::{HttpServer, serve};
 use super::peers::unread_counters;
 use crate::admission::Slot;
 use crate::api::shadow::Shadow;
-use crate::api::{Access, RequestBody, StartupPages, page_response};
+use crate::api::{Access, RequestBody, StartupPages, classify, page_response};
 use crate::member::config::traffic::Traffic;
 use crate::member::config::{Config, Listen};
 use crate::member::runtime::{ServerRuntime, Socket};
@@ -185,7 +185,7 @@ impl Startup {
         Ok(Box::pin(async move {
             tokio::select! {
                 biased;
-                () = serve(server, None, share) => {}
+                () = serve(server, classify, None, share) => {}
                 () = admit => {}
             }
         }))

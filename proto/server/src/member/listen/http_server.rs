@@ -3,7 +3,7 @@
 use super::early_ports::AdoptedPort;
 use crate::Services;
 use crate::admission::{Account, Admission};
-use crate::api::{ConnectionRedirects, RequestBody, WebSocketCall};
+use crate::api::{ConnectionRedirects, RequestBody, WebSocketCall, classify};
 use crate::member::config::Limits;
 use crate::member::runtime::{ServerRuntime, Socket};
 use crate::telemetry::audit::ClientInfo;
@@ -16,6 +16,7 @@ use keel_transport::balancer::{ShardConnections, new_shard_connections};
 use keel_transport::connection::Transport;
 use keel_transport::control::ConnectionControl;
 use keel_transport::frequent::{KeepAliveCall, KeepAliveMethod, KvCall, KvMethod};
+use keel_transport::gate::Classify;
 use keel_transport::service::Service;
 use prometheus::IntCounter;
 use std::sync::Arc;
@@ -88,6 +89,7 @@ pub struct HttpServer<H, A> {
 /// Serves a listener's connections on this shard: see [`PortServer::serve`].
 pub(in crate::member) fn serve<R: ServerRuntime, A: Answer>(
     server: HttpServer<R, A>,
+    classify: Classify,
     port: Option<AdoptedPort<R>>,
     share: ShardConnections<Socket<R>>,
 ) -> impl Future<Output = ()> {
@@ -100,6 +102,7 @@ pub(in crate::member) fn serve<R: ServerRuntime, A: Answer>(
             host.http_timer(),
             host.sends_dates(),
         ),
+        classify,
         host,
         spawn: R::spawn_connection,
         interrupts_loops: R::INTERRUPTS_LOOPS,
@@ -128,7 +131,7 @@ where
     A: Answer,
 {
     let share = new_shard_connections(1, server.connections).pop().expect("this shard has all");
-    serve(server, Some((listener, Vec::new())), share).await;
+    serve(server, classify, Some((listener, Vec::new())), share).await;
 }
 
 /// Answers one client.

@@ -21,7 +21,8 @@ use keel_core::NodeId;
 use keel_host::tls::Endpoint;
 use keel_host::{BoxedTask, Failure, Host, Logger, Stop, TaskGuard, Time, format_timestamp};
 pub use keel_transport::acceptor::unread_counters;
-use keel_transport::balancer::{ShardConnections, new_shard_connections};
+use keel_transport::balancer::{ShardConnections, new_peer_connections};
+use keel_transport::descriptors;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -29,8 +30,9 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// The most connections of peers: each has two streams, posts and requests.
-const CONNECTIONS: usize = 4096;
+/// A peer port may take one of so many descriptors, within this range.
+const CONNECTIONS_DIVISOR: usize = 2;
+const CONNECTIONS: (usize, usize) = (256, 4096);
 /// The timeout of a request to the leader, in addition to two election timeouts, as in etcd.
 const LEADER_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -90,10 +92,11 @@ impl PeerServices {
         (services, autopilot): (&Services, Option<Rc<Exchange>>),
         logger: &Logger,
         stop: &Stop,
+        descriptors: Option<u64>,
     ) -> Result<Vec<PeerConnections<R>>, Failure> {
         let readers = std::mem::take(&mut self.readers);
         let host = &peer_host.runtime;
-        let service = self.answer(&peer_host.erased(), config, services);
+        let service = self.answer(&peer_host.erased(), config, services, descriptors);
         let service = match autopilot {
             Some(exchange) => exchange.before(service),
             None => service,
@@ -109,7 +112,7 @@ impl PeerServices {
         let mut others: Vec<_> = readers.into_iter().map(part).collect();
         let port = PeerPort { host, config, service: &service, logger, stop };
         for listen in &config.listen_peer {
-            host.spawn_boxed(port.open(listen, &mut others).await?);
+            host.spawn_boxed(port.open(listen, &mut others, descriptors).await?);
             let fields = [("address", listen.addr.to_string().into())];
             logger.info("serving peer traffic", &fields);
         }
@@ -117,7 +120,13 @@ impl PeerServices {
     }
 
     /// Starts the task that forwards requests to the leader. Returns the service for peers.
-    fn answer(self, host: &PeerHost, config: &Config, services: &Services) -> BoxedService {
+    fn answer(
+        self,
+        host: &PeerHost,
+        config: &Config,
+        services: &Services,
+        descriptors: Option<u64>,
+    ) -> BoxedService {
         let PeerServices {
             me,
             handle,
@@ -129,8 +138,15 @@ impl PeerServices {
             ..
         } = self;
         let patience = LEADER_REQUEST_TIMEOUT + config.node.election * 2;
-        let calls =
-            route_leader_calls(host.clone(), me.clone(), handle.clone(), asks, patience, routes);
+        let calls = route_leader_calls(
+            host.clone(),
+            me.clone(),
+            handle.clone(),
+            asks,
+            patience,
+            routes,
+            descriptors,
+        );
         host.spawn(calls);
         let time = host.time().clone();
         let date = Box::new(move || format_timestamp(time.unix()));
@@ -189,7 +205,7 @@ impl<R: ServerRuntime> EarlyPorts for R {
         let (closed, mut ports) = (Stop::new(), Vec::new());
         let port = PeerPort { host: self, config, service: &service, logger, stop: &closed };
         for listen in &config.listen_peer {
-            ports.push(port.open(listen, &mut []).await?);
+            ports.push(port.open(listen, &mut [], None).await?);
         }
         let mut work = pin!(work);
         let both = poll_fn(|cx| {
@@ -218,11 +234,13 @@ impl<R: ServerRuntime> PeerPort<'_, R> {
         &self,
         listen: &Listen,
         others: &mut [PeerConnections<R>],
+        descriptors: Option<u64>,
     ) -> Result<BoxedTask, Failure> {
         let listener = self.host.listen(&listen.addr).await;
         let listener = listener.map_err(|error| listen.refused(LISTEN_PEER, &error))?;
-        let shards = 1 + others.len();
-        let mut shares = new_shard_connections(shards, CONNECTIONS.div_ceil(shards));
+        let connections = (descriptors::left(descriptors, 0) / CONNECTIONS_DIVISOR)
+            .clamp(CONNECTIONS.0, CONNECTIONS.1);
+        let mut shares = new_peer_connections(1 + others.len(), connections);
         // From the last shard down, since the first clients go to the first ones.
         for (other, share) in others.iter_mut().rev().zip(shares.drain(1..)) {
             other.shares.push(share);
@@ -246,6 +264,7 @@ impl<R: ServerRuntime> PeerPort<'_, R> {
             logger: self.logger.clone(),
             stop: self.stop.clone(),
         };
-        Ok(Box::pin(serve(server, listener.map(|listener| (listener, Vec::new())), share)))
+        let port = listener.map(|listener| (listener, Vec::new()));
+        Ok(Box::pin(serve(server, peer::server::classify, port, share)))
     }
 }

@@ -9,7 +9,7 @@ use crate::member::autopilot::ClientGate;
 use crate::member::config::{Config, Limits};
 use crate::member::monitor::{certificate_expiry, lifecycle_log};
 use crate::member::runtime::{ServerRuntime, Socket, loop_budget};
-use crate::{Handle, HubCall, HubRunner, Services};
+use crate::{Handle, HubCall, HubRunner, Services, api};
 use futures_util::future::OptionFuture;
 use keel_core::limits::GRPC_OVERHEAD_BYTES;
 use keel_core::{Order, watch};
@@ -170,7 +170,8 @@ impl<R: ServerRuntime> Shard<R> {
                 logger: logger.clone(),
                 stop: stop.clone(),
             };
-            let (guard, acceptor) = TaskGuard::new(Box::pin(serve(server, port, share)));
+            let (guard, acceptor) =
+                TaskGuard::new(Box::pin(serve(server, api::classify, port, share)));
             host.spawn_acceptor(acceptor);
             acceptors.push(guard);
         }

@@ -149,7 +149,9 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
         };
         pilot.spawn(handle.clone(), stop.clone(), Box::new(release))
     });
-    let peers = peers.listen(&peer_host, config, (&first, exchange), &logger, &peer_stop).await?;
+    let peers = peers
+        .listen(&peer_host, config, (&first, exchange), &logger, &peer_stop, descriptors)
+        .await?;
     let mut peers = peers.into_iter();
     let (shards, listeners) = (hubs.len(), config.listeners().count());
     let connections = assumed_connections(descriptors, shards, listeners);

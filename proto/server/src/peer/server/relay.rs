@@ -34,7 +34,7 @@ impl PeerServerState {
                 let token = request.headers().get(AUTHORIZATION).cloned();
                 leader.promote(NodeId(id), token).await
             }
-            (_, "/leases" | "/leases/internal" | leases::PATH) => {
+            (_, leases::RENEWAL_PATH | leases::LOOKUP_PATH | leases::PATH) => {
                 leader.request_page(path, lease_body(request).await?.into()).await
             }
             _ => {
