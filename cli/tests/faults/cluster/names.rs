@@ -179,17 +179,52 @@ fn a_refused_search_domain_does_not_hide_the_next_one() {
     }
 }
 
-/// A name server that resolves one encoded name to 127.0.0.1, and refuses all others.
-fn name_server(name: &'static [u8]) {
+#[test]
+fn a_missing_name_is_looked_up_ever_less_often_and_found_when_its_member_returns() {
+    /// Five attempts at two types of record, for the name itself and for three search domains.
+    const QUERIES_PER_LOOKUP: usize = 5 * 2 * 4;
+    let machine = Machine::with_hosts("");
+    let queries = name_server(b"\x05other\0");
+    let cluster = "m0=http://127.0.0.1:2380,m1=http://127.0.0.1:2381,m2=http://late.test:2382";
+    let info = [String::from("--log-level=info")];
+    let mut members = [0, 1].map(|nth| machine.member(nth, cluster, &info));
+    members.iter_mut().for_each(Server::ready_blocking);
+    // The leader's heartbeats are the clock: two members have two readers each, which dial as often as it beats.
+    let lost_messages = || -> usize {
+        let pages = members.iter().map(|member| member.page("/metrics")).collect::<String>();
+        let lines = pages.lines().filter(|it| it.starts_with("etcd_network_peer_sent_failures"));
+        lines.filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok()).sum()
+    };
+    until_blocking("the back-off grows", || lost_messages() >= 50);
+    let before = (lost_messages(), queries.try_iter().count());
+    until_blocking("more heartbeats are lost", || lost_messages() >= before.0 + 50);
+    let lookups = queries.try_iter().count() / QUERIES_PER_LOOKUP;
+    let heartbeats = lost_messages() - before.0;
+    assert!(before.1 > 0 && lookups < heartbeats, "{lookups} lookups in {heartbeats} heartbeats");
+
+    files::write(machine.dir.path().join("hosts"), "127.0.0.1 late.test\n");
+    let url = String::from("--initial-advertise-peer-urls=http://late.test:2382");
+    let mut late = machine.member(2, cluster, &[url]);
+    late.ready_blocking();
+    for member in &members {
+        until_blocking("it is dialled", || member.log().matches("peer became active").count() >= 2);
+    }
+}
+
+/// A name server that resolves one encoded name to 127.0.0.1, and refuses all others. It reports each query.
+fn name_server(name: &'static [u8]) -> mpsc::Receiver<()> {
     const HEADER_BYTES: usize = 12;
     const REFUSED: u8 = 5;
     const TYPE_A_CLASS_IN: [u8; 4] = [0, 1, 0, 1];
     const RECORD: [u8; 16] = [0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 9, 0, 4, 127, 0, 0, 1];
     let socket = UdpSocket::bind("127.0.0.1:53").expect("the port is free");
+    let (report, queries) = mpsc::channel();
     thread::spawn(move || -> io::Result<()> {
         let mut query = [0; 512];
         loop {
             let (_, client) = socket.recv_from(&mut query)?;
+            // Not every test counts them.
+            let _ = report.send(());
             let body = &query[HEADER_BYTES..];
             let last = body.iter().position(|byte| *byte == 0).expect("a name ends");
             let question = &body[..=last + TYPE_A_CLASS_IN.len()];
@@ -202,6 +237,7 @@ fn name_server(name: &'static [u8]) {
             )?;
         }
     });
+    queries
 }
 
 #[test]

@@ -84,7 +84,7 @@ async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 }
 
 fn with_port(found: Resolved, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let mut found = found.map_err(io::Error::other)?;
+    let mut found = found.map_err(|why| io::Error::new(io::ErrorKind::NotFound, why))?;
     found.iter_mut().for_each(|address| address.set_port(port));
     Ok(found)
 }

@@ -20,6 +20,7 @@ mod keep_alives;
 mod leader_pool;
 mod leader_requests;
 pub(super) mod member_list;
+mod missing_names;
 mod pipeline;
 mod probe;
 mod reader_shards;
@@ -49,6 +50,7 @@ use keel_host::{Host, Logger, TaskGuard, Time};
 use reader_shards::ReaderShards;
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::io;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -176,6 +178,7 @@ impl<H: Host> PeerLinks<H> {
         for (id, link) in self.links.extract_if(.., |id, _| !wanted.contains_key(id)) {
             self.metrics.reached(me, id, false);
             self.metrics.known(me, id, false);
+            self.routes.missing_names.forget(id);
             self.removed_peers.insert(id, link);
         }
         for (id, urls) in wanted {
@@ -441,6 +444,13 @@ impl<H: Host> LinkContext<H> {
     fn url(&self) -> Option<String> {
         let urls = self.urls.routes.urls(self.peer, &self.urls.lock());
         urls.get(self.url_index % urls.len().max(1)).cloned()
+    }
+
+    /// Connects to the current URL, for tasks that do so again and again.
+    async fn dial<T>(&self, connect: impl AsyncFnOnce(&H, &str) -> io::Result<T>) -> io::Result<T> {
+        let url = self.url().ok_or(io::ErrorKind::NotFound)?;
+        let names = &self.urls.routes.missing_names;
+        names.dial(self.time(), (self.peer, &url), connect(&self.host, &url)).await
     }
 
     /// The current URL has failed: the next one is used from now on.

@@ -37,10 +37,7 @@ async fn one<H: Host>(
 ) -> io::Result<()> {
     let mut connection = match kept.take().filter(Connection::is_open) {
         Some(connection) => connection,
-        None => {
-            let url = way.url().ok_or(io::ErrorKind::NotFound)?;
-            way.time().within(way.dial_timeout, Connection::open(&way.host, &url)).await??
-        }
+        None => way.time().within(way.dial_timeout, way.dial(Connection::open)).await??,
     };
     let mut headers = way.me.request_headers(way.peer);
     let kind = HeaderValue::from_static("application/protobuf");

@@ -1,12 +1,16 @@
-//! Tells the links where the autopilot has found their peers.
+//! Tells the links where the autopilot has found their peers, and whose names do not resolve.
 
+use super::missing_names::MissingNames;
 use keel_core::NodeId;
 use keel_core::autopilot::{Routes, Survey};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Clones share the routes. Without the autopilot there are none, and the member list counts.
 #[derive(Clone, Debug, Default)]
-pub(in crate::member) struct SharedRoutes(Arc<Mutex<Option<Routes>>>);
+pub(in crate::member) struct SharedRoutes {
+    found: Arc<Mutex<Option<Routes>>>,
+    pub(in crate::member) missing_names: MissingNames,
+}
 
 impl SharedRoutes {
     pub(in crate::member) fn observe(&self, survey: &Survey) {
@@ -23,6 +27,6 @@ impl SharedRoutes {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Routes>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -156,8 +156,7 @@ async fn open<H: Host>(
     way: &LinkContext<H>,
     channel: Channel,
 ) -> io::Result<(Response<Incoming>, ConnectionTask)> {
-    let url = way.url().ok_or(io::ErrorKind::NotFound)?;
-    let (mut connection, mut life) = Connection::open_undriven(&way.host, &url).await?;
+    let (mut connection, mut life) = way.dial(Connection::open_undriven).await?;
     let path = channel.path(way.me.member);
     let headers = way.me.request_headers(way.peer);
     let answer = life.until(connection.send(Method::GET, &path, headers, Body::empty())).await?;

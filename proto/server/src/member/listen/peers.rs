@@ -14,7 +14,7 @@ use crate::member::links::{ReaderQueue, SharedRoutes, route_leader_calls};
 use crate::member::runtime::{ServerRuntime, Socket};
 use crate::member::service::BoxedService;
 use crate::node::LeaderCall;
-use crate::peer::headers::PeerIdentity;
+use crate::peer::headers::{PeerIdentity, sender_id};
 use crate::peer::{self, PeerInput};
 use crate::{Handle, Services};
 use keel_core::NodeId;
@@ -138,6 +138,7 @@ impl PeerServices {
             ..
         } = self;
         let patience = LEADER_REQUEST_TIMEOUT + config.node.election * 2;
+        let missing_names = routes.missing_names.clone();
         let calls = route_leader_calls(
             host.clone(),
             me.clone(),
@@ -153,6 +154,9 @@ impl PeerServices {
         let answers = peer::PeerServer::new(me.clone(), services, introduced, inputs, date)
             .reporting(version);
         let service = BoxedService::new(move |request| {
+            if let Some(caller) = sender_id(request.headers()) {
+                missing_names.forget(caller);
+            }
             let log = (request.uri().path() == MEMBERS_PATH).then(|| log_state(&handle));
             let answers = answers.clone();
             async move {
