@@ -8,7 +8,7 @@ use keel_testing::history::History;
 use keel_testing::open_calls::channel;
 use keel_testing::server::{Launch, Server, free_addr};
 use keel_testing::tool::etcdutl;
-use keel_testing::wait::until_blocking;
+use keel_testing::wait::{such_that, until_blocking};
 use keel_testing::{assert_contains, files, ours};
 use keel_wire::messages::members;
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -36,6 +36,23 @@ fn three_five_three_members_while_clients_write() {
         }
         history.check(cluster.addr(2)).await;
         cluster.wait_until_equal().await;
+    });
+}
+
+#[test]
+fn a_removed_member_leaves_no_lines_of_metrics() {
+    with_cluster(3, &[], async |cluster| {
+        let label = format!("\"{}\"", NodeId(cluster.members[0].id().await));
+        assert_contains(&cluster.members[1].page("/metrics"), &label);
+        cluster.remove_first_member().await;
+        for member in &cluster.members {
+            until_blocking("no line names it", || {
+                let page = member.page("/metrics");
+                let lines = page.lines().filter(|line| line.contains(&label));
+                such_that(lines.map(String::from).collect(), Vec::is_empty)
+            });
+            assert_contains(&member.page("/metrics"), "etcd_network_active_peers{");
+        }
     });
 }
 

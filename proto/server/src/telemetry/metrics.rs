@@ -517,6 +517,7 @@ impl Metrics {
     #[must_use]
     pub fn exposition(&self, view: &View, status: &NodeStatus, quota: i64) -> String {
         self.0.gauges.set(view, status, quota);
+        self.0.peers.forget(status.id, |peer| view.cluster.removed.contains(peer));
         self.exposition_without_state()
     }
 

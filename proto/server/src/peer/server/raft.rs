@@ -81,7 +81,8 @@ impl PeerServerState {
     {
         let bad = |text| RequestError::new(StatusCode::BAD_REQUEST, text);
         self.admit(request.headers()).await?;
-        let sender = headers::sender_id(request.headers());
+        // Any other id would get a series of its own for ever.
+        let sender = headers::sender_id(request.headers()).filter(|id| self.is_member(*id));
         let bad = |text| {
             if let Some(sender) = sender {
                 self.shared.metrics.unreadable(sender);

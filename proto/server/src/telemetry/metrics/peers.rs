@@ -1,16 +1,20 @@
 //! Metrics of the traffic between members.
 
 use super::VALID;
-use super::transfers::Transfers;
+use super::transfers::{Transfers, remove};
 use keel_core::NodeId;
 use prometheus::{
     HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry,
     exponential_buckets,
 };
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The counters, labelled by peer.
 #[derive(Debug)]
 pub(super) struct PeerCounters {
+    /// The members that have a series.
+    labelled: Mutex<BTreeSet<NodeId>>,
     sent: IntCounterVec,
     received: IntCounterVec,
     sent_failures: IntCounterVec,
@@ -51,6 +55,7 @@ impl PeerCounters {
         let round_trips = HistogramVec::new(round_trips.buckets(buckets), &["To"]).expect(VALID);
         registry.register(Box::new(round_trips.clone())).expect(VALID);
         PeerCounters {
+            labelled: Mutex::default(),
             sent: counter("etcd_network_peer_sent_bytes_total", "Bytes sent to a peer.", "To"),
             received: counter(
                 "etcd_network_peer_received_bytes_total",
@@ -67,10 +72,7 @@ impl PeerCounters {
                 "Messages from a peer that could not be decoded.",
                 "From",
             ),
-            known: gauge(
-                "etcd_network_known_peers",
-                "1 for each member of the cluster, 0 for removed ones.",
-            ),
+            known: gauge("etcd_network_known_peers", "1 for each member of the cluster."),
             active: gauge(
                 "etcd_network_active_peers",
                 "1 for each peer that is connected, otherwise 0.",
@@ -90,6 +92,36 @@ impl PeerCounters {
 }
 
 impl PeerCounters {
+    /// The label for a series of a member.
+    pub(super) fn label(&self, peer: NodeId) -> String {
+        self.labelled().insert(peer);
+        peer.to_string()
+    }
+
+    /// Drops the series of removed members. The tasks of a link end some time after the removal and may count until
+    /// then, so this is done before each exposition.
+    pub(super) fn forget(&self, me: NodeId, is_removed: impl Fn(&NodeId) -> bool) {
+        for peer in self.labelled().extract_if(.., is_removed) {
+            let labels = [me.to_string(), peer.to_string()];
+            let peer = &labels[1..];
+            for counter in
+                [&self.sent, &self.received, &self.sent_failures, &self.received_failures]
+            {
+                remove(counter, peer);
+            }
+            remove(&self.known, &labels);
+            remove(&self.active, &labels);
+            remove(&self.disconnected, &labels);
+            remove(&self.round_trips, peer);
+            self.states_sent.forget(peer);
+            self.states_received.forget(peer);
+        }
+    }
+
+    fn labelled(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+        self.labelled.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Creates the metrics of a peer, so that they begin at zero: from a series that begins with the
     /// first failure, no rule can see that failure.
     fn show(&self, labels: &[String; 2]) {
@@ -109,13 +141,13 @@ impl super::Metrics {
     /// The counter of bytes sent to a peer.
     #[must_use]
     pub fn sent_to(&self, peer: NodeId) -> IntCounter {
-        self.0.peers.sent.with_label_values(&[&peer.to_string()])
+        self.0.peers.sent.with_label_values(&[self.0.peers.label(peer)])
     }
 
     /// The counter of bytes received from a peer.
     #[must_use]
     pub fn received_from(&self, peer: NodeId) -> IntCounter {
-        self.0.peers.received.with_label_values(&[&peer.to_string()])
+        self.0.peers.received.with_label_values(&[self.0.peers.label(peer)])
     }
 
     /// Counts a heartbeat that was sent too late.
@@ -131,22 +163,22 @@ impl super::Metrics {
     /// The counter of messages to a peer that were lost.
     #[must_use]
     pub fn lost_to(&self, peer: NodeId) -> IntCounter {
-        self.0.peers.sent_failures.with_label_values(&[&peer.to_string()])
+        self.0.peers.sent_failures.with_label_values(&[self.0.peers.label(peer)])
     }
 
     /// Records the round-trip time of a probe.
     pub fn round_trip(&self, peer: NodeId, seconds: f64) {
-        self.0.peers.round_trips.with_label_values(&[&peer.to_string()]).observe(seconds);
+        self.0.peers.round_trips.with_label_values(&[self.0.peers.label(peer)]).observe(seconds);
     }
 
     /// Counts a message from a peer that could not be read.
     pub fn unreadable(&self, peer: NodeId) {
-        self.0.peers.received_failures.with_label_values(&[&peer.to_string()]).inc();
+        self.0.peers.received_failures.with_label_values(&[self.0.peers.label(peer)]).inc();
     }
 
     /// Sets whether a peer is a member of the cluster.
     pub fn known(&self, me: NodeId, peer: NodeId, known: bool) {
-        let labels = [me.to_string(), peer.to_string()];
+        let labels = [me.to_string(), self.0.peers.label(peer)];
         self.0.peers.known.with_label_values(&labels).set(i64::from(known));
         if known && me != peer {
             self.0.peers.show(&labels);
@@ -155,7 +187,7 @@ impl super::Metrics {
 
     /// Sets whether a peer is connected.
     pub fn reached(&self, me: NodeId, peer: NodeId, reached: bool) {
-        let labels = [me.to_string(), peer.to_string()];
+        let labels = [me.to_string(), self.0.peers.label(peer)];
         let active = self.0.peers.active.with_label_values(&labels);
         if active.get() > i64::from(reached) {
             self.0.peers.disconnected.with_label_values(&labels).inc();

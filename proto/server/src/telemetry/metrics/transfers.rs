@@ -2,6 +2,7 @@
 
 use super::{Metrics, VALID};
 use keel_core::NodeId;
+use prometheus::core::{MetricVec, MetricVecBuilder};
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
     Registry, exponential_buckets,
@@ -48,18 +49,29 @@ impl Transfers {
         self.failed.with_label_values(peer);
     }
 
-    fn begin(&self, peer: NodeId) -> Transfer {
-        let peer = peer.to_string();
-        let under_way = self.under_way.with_label_values(&[&peer]);
+    pub(super) fn forget(&self, peer: &[String]) {
+        remove(&self.under_way, peer);
+        remove(&self.arrived, peer);
+        remove(&self.failed, peer);
+        remove(&self.seconds, peer);
+    }
+
+    fn begin(&self, peer: &str) -> Transfer {
+        let under_way = self.under_way.with_label_values(&[peer]);
         under_way.inc();
         Transfer {
             under_way,
-            arrived: self.arrived.with_label_values(&[&peer]),
-            failed: self.failed.with_label_values(&[&peer]),
-            seconds: self.seconds.with_label_values(&[&peer]),
+            arrived: self.arrived.with_label_values(&[peer]),
+            failed: self.failed.with_label_values(&[peer]),
+            seconds: self.seconds.with_label_values(&[peer]),
             took: None,
         }
     }
+}
+
+/// Removes a series, which need not exist.
+pub(super) fn remove(family: &MetricVec<impl MetricVecBuilder>, labels: &[String]) {
+    let _ = family.remove_label_values(labels);
 }
 
 /// A snapshot transfer in progress. It counts as failed if it is dropped before it has arrived.
@@ -96,12 +108,12 @@ impl Metrics {
     /// Starts a transfer to a peer.
     #[must_use]
     pub fn sends_state(&self, peer: NodeId) -> Transfer {
-        self.0.peers.states_sent.begin(peer)
+        self.0.peers.states_sent.begin(&self.0.peers.label(peer))
     }
 
     /// Starts a transfer from a peer.
     #[must_use]
     pub fn receives_state(&self, peer: NodeId) -> Transfer {
-        self.0.peers.states_received.begin(peer)
+        self.0.peers.states_received.begin(&self.0.peers.label(peer))
     }
 }
