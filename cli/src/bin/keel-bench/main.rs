@@ -13,6 +13,7 @@ mod big;
 mod calls;
 mod cores;
 mod failover;
+mod growth;
 mod interleave;
 mod kubernetes;
 mod large_store;
@@ -51,6 +52,7 @@ fn measure(args: &BenchArgs) -> Result<(), ExitError> {
     if cfg!(not(target_os = "linux")) {
         return Err(ExitError::new("it measures servers through /proc; run it on Linux"));
     }
+    keel_process::use_all_descriptors();
     // Before this tool is pinned to a single core.
     let _awake = args.awake.then(Awake::keep).transpose()?;
     if let Some(core) = args.client_core {
@@ -140,7 +142,33 @@ async fn run_in(args: &BenchArgs, base: &Path) -> io::Result<(Table, Vec<String>
             std::fs::remove_dir_all(dir)?;
         }
     }
+    for row in growth::ROWS.into_iter().filter(|(row, ..)| args.names_growth(row)) {
+        for one in &args.servers {
+            growth::add_to(&mut table, (row.0, &one.name), run_growth(args, base, row, one).await?);
+        }
+    }
     Ok((table, names))
+}
+
+/// Runs a row of `growth` at both its sizes, each on a cluster of its own.
+async fn run_growth(
+    args: &BenchArgs,
+    base: &Path,
+    (row, kind, divisor): growth::Row,
+    program: &Program,
+) -> io::Result<[(usize, growth::Phases); 2]> {
+    let run_at = async |size| -> io::Result<_> {
+        eprintln!("{row}: {}: {size}", program.name);
+        let name = format!("{}-{row}", program.name);
+        let mut cluster = start_cluster(args, base, &name, program).await?;
+        let span = Duration::from_secs(args.seconds);
+        let phases = growth::run(&mut cluster, (kind, size), span).await?;
+        drop(cluster);
+        std::fs::remove_dir_all(base.join(name))?;
+        Ok((size, phases))
+    };
+    let [small, large] = growth::sizes(args.keys, divisor);
+    Ok([run_at(small).await?, run_at(large).await?])
 }
 
 /// Runs a row with mutual TLS on a member of its own. Returns the figures of each turn.

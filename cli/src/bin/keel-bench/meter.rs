@@ -46,10 +46,15 @@ impl Reading {
         Ok(Reading {
             cpu: cluster.usage()?.cpu,
             first_cpu: first.usage()?.cpu,
-            main_thread_cpu: field(&format!("/proc/{}/schedstat", first.pid()), 0) / 1e9,
+            main_thread_cpu: main_thread_cpu(first.pid()),
             device_bytes: written_to_device(&first.launched().dir)?,
         })
     }
+}
+
+/// The CPU time of a process's main thread so far, in seconds.
+pub(crate) fn main_thread_cpu(pid: u32) -> f64 {
+    field(&format!("/proc/{pid}/schedstat"), 0) / 1e9
 }
 
 /// By all processes. One process's own count lacks the journal, and takes a large page for written whole.

@@ -1,7 +1,7 @@
 //! The command line of `keel-bench`. Whatever cannot be measured is refused before a server starts.
 
 use super::rows::ROWS;
-use super::soak;
+use super::{growth, soak};
 use clap::builder::{PossibleValuesParser, RangedU64ValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, CommandFactory, Parser};
@@ -31,12 +31,13 @@ pub(crate) struct BenchArgs {
     #[arg(long = "server", required = true, value_parser = program)]
     pub(crate) servers: Vec<Program>,
     /// Rows of the table to run; those before `no-leader` if none is named
-    #[arg(value_parser = PossibleValuesParser::new(ROWS.into_iter().chain(ROWS_ON_REQUEST).chain(SECURE_ROWS)))]
+    #[arg(value_parser = PossibleValuesParser::new(all_rows()))]
     pub(crate) rows: Vec<String>,
-    /// Number of members in each server's cluster; the rows from `big` on run with one, except `kubernetes`
+    /// Number of members in each server's cluster; the rows from `big` on run with one, except `kubernetes` and
+    /// those of `growth`
     #[arg(long, default_value_t = 1, value_parser = at_least_one::<usize>())]
     pub(crate) members: usize,
-    /// Number of turns per server in each row; `big`, `soak`, `neighbour`, `join`, `tight` and `huge` run once
+    /// Number of turns per server in each row; `big`, `soak`, `neighbour`, `join`, `tight`, `huge` and `growth` run once
     #[arg(long, default_value_t = 3, value_parser = at_least_one::<usize>())]
     pub(crate) rounds: usize,
     /// Duration of one turn, in seconds; `kubernetes` makes 10,000 writes for each, or as many as its pace
@@ -50,13 +51,13 @@ pub(crate) struct BenchArgs {
     /// that mix puts and gets: puts); unlimited if unset
     #[arg(long, value_parser = at_least_one::<u32>())]
     pub(crate) pace: Option<u32>,
-    /// Number of keys in the row `big`
+    /// Number of keys in the rows `big` and `growth-keys`; the other sizes of `growth` follow it
     #[arg(long, default_value_t = 1_000_000, value_parser = at_least_one::<usize>())]
     pub(crate) keys: usize,
     /// Size of the store in the rows `join`, `tight` and `huge`
     #[arg(long, default_value_t = 1200, value_parser = at_least_one::<usize>())]
     pub(crate) megabytes: usize,
-    /// Directory of a cgroup with a memory limit, for the servers of the rows from `kubernetes` on
+    /// Directory of a cgroup with a memory limit, for the servers of the rows from `kubernetes` to `huge`
     #[arg(long)]
     pub(crate) cgroup: Option<PathBuf>,
     /// Cores to pin the servers to, in taskset's format (`0`, `0,1`); leave one for this tool
@@ -120,14 +121,24 @@ impl BenchArgs {
         self.rows.iter().any(|named| named == row)
     }
 
+    /// Whether a row of `growth` is named, by itself or with the others.
+    #[must_use]
+    pub(crate) fn names_growth(&self, row: &str) -> bool {
+        self.names(growth::ALL) || self.names(row)
+    }
+
     fn check(&self) -> Result<(), String> {
         for (nth, server) in self.servers.iter().enumerate() {
             if self.servers[..nth].iter().any(|other| other.name == server.name) {
                 return Err(format!("two servers have the name {}", server.name));
             }
         }
-        if self.names("no-leader") && self.members < MEMBERS_TO_LOSE_ONE {
-            return Err(format!("the row no-leader requires --members={MEMBERS_TO_LOSE_ONE}"));
+        let growth_rows =
+            self.rows.iter().map(String::as_str).filter(|row| row.starts_with(growth::ALL));
+        let kills_leader =
+            growth_rows.clone().chain(self.names("no-leader").then_some("no-leader")).next();
+        if let Some(row) = kills_leader.filter(|_| self.members < MEMBERS_TO_LOSE_ONE) {
+            return Err(format!("the row {row} requires --members={MEMBERS_TO_LOSE_ONE}"));
         }
         if self.interleave && self.members > 1 {
             return Err(String::from(
@@ -141,13 +152,19 @@ impl BenchArgs {
             return Err(format!("the row soak requires --seconds={}", soak::SECONDS_MIN));
         }
         let runs = |row: &&str| self.names(row) || self.rows_in_turns().contains(row);
-        let unlimited: Vec<&str> = ROWS_WITHOUT_PACE.into_iter().filter(runs).collect();
+        let unlimited: Vec<&str> =
+            ROWS_WITHOUT_PACE.into_iter().filter(runs).chain(growth_rows).collect();
         if self.pace.is_some() && !unlimited.is_empty() {
             let unlimited = unlimited.join(", ");
             return Err(format!("--pace does not apply to {unlimited}: name the rows to run"));
         }
         Ok(())
     }
+}
+
+fn all_rows() -> impl Iterator<Item = &'static str> {
+    let growth = [growth::ALL].into_iter().chain(growth::ROWS.map(|(row, ..)| row));
+    ROWS.into_iter().chain(ROWS_ON_REQUEST).chain(SECURE_ROWS).chain(growth)
 }
 
 fn at_least_one<T: TryFrom<u64>>() -> RangedU64ValueParser<T> {
@@ -208,7 +225,9 @@ mod tests {
     #[test]
     fn what_cannot_be_measured_is_refused_in_one_line() {
         let rows = "put, put-1, put-1000, range-lin, range-ser, txn, get-while-put, keepalive, \
-                    watch, put-large, no-leader, big, soak, kubernetes, connections, neighbour, join, tight, huge";
+                    watch, put-large, no-leader, big, soak, kubernetes, connections, neighbour, join, tight, huge, \
+                    growth, growth-keys, growth-leases, growth-streams, growth-watches, growth-connections, \
+                    growth-users, growth-compactions";
         let options = "--server, --members, --rounds, --seconds, --interleave, --pace, --keys, \
                        --megabytes, --cgroup, --server-core, --client-core, --awake, --dir, --server-arg";
         let server = "for '--server <SERVERS>'";
@@ -233,6 +252,7 @@ mod tests {
             ("--server=b=/", format!("invalid value 'b=/' {server}: / is not a program")),
             ("--server=a=sh", "two servers have the name a".into()),
             ("no-leader", "the row no-leader requires --members=3".into()),
+            ("growth-users", "the row growth-users requires --members=3".into()),
             (
                 "--interleave --members=3",
                 "--interleave requires --members=1: suspended members would elect".into(),

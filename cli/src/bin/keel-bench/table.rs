@@ -71,7 +71,7 @@ impl Table {
 fn number(value: f64) -> String {
     match value {
         v if v.is_nan() => String::from("-"),
-        v if v >= 1000.0 => format!("{v:.0}"),
+        v if v >= 1000.0 || v == 0.0 => format!("{v:.0}"),
         v if v >= 10.0 => format!("{v:.1}"),
         v if v >= 0.1 => format!("{v:.3}"),
         v => format!("{v:.5}"),

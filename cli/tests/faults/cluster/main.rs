@@ -10,6 +10,7 @@ mod corruption;
 mod desired;
 mod discovery;
 mod forced;
+mod growth;
 mod handover;
 mod health;
 mod large_deletion;
