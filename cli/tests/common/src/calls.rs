@@ -226,3 +226,21 @@ impl KeyWatch {
         }
     }
 }
+
+/// Sends a renewal on each of so many new streams, and returns the time to live in each response.
+pub async fn renew_at_once(addr: &str, lease: i64, streams: usize) -> Vec<i64> {
+    let mut conn = Conn::connect(addr).await.expect("the member listens");
+    for _ in 0..streams {
+        let stream = conn.open(&pb::LeaseKeepAliveRequest::method());
+        conn.send(stream, &pb::LeaseKeepAliveRequest { id: lease }.encode_to_vec());
+    }
+    let mut ttls = Vec::new();
+    while ttls.len() < streams {
+        let event = tokio::time::timeout(TIMEOUT, conn.next()).await.expect("responses come");
+        let Ok(ConnectionEvent::Message(_, response)) = event else {
+            panic!("{event:?} after {} responses", ttls.len())
+        };
+        ttls.push(pb::LeaseKeepAliveResponse::decode(response).expect("it is valid").ttl);
+    }
+    ttls
+}

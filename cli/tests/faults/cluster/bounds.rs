@@ -1,15 +1,12 @@
 //! However many requests and connections come, a member keeps descriptors and time for raft.
 
-use keel_load::http2::{Conn, ConnectionEvent};
-use keel_load::rpc::Rpc;
-use keel_testing::calls::{ask, put};
+use keel_testing::calls::{ask, put, renew_at_once};
 use keel_testing::cluster::{Cluster, with_cluster};
 use keel_testing::files::temp_dir;
 use keel_testing::server::{Server, Signal, free_addr};
 use keel_testing::wait::TIMEOUT;
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
-use prost::Message;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::iter::repeat;
 use std::net::TcpStream;
@@ -17,24 +14,6 @@ use std::net::TcpStream;
 const TTL: i64 = 600;
 /// The limit of many hosts. The peer port then has 512 connections.
 const FEW_DESCRIPTORS: [&str; 3] = ["sh", "-c", r#"ulimit -n 1024 && exec "$0" "$@""#];
-
-/// Sends a renewal on each of so many new streams, and returns the time to live in each response.
-async fn renew_at_once(addr: &str, lease: i64, streams: usize) -> Vec<i64> {
-    let mut conn = Conn::connect(addr).await.expect("the member listens");
-    for _ in 0..streams {
-        let stream = conn.open(&pb::LeaseKeepAliveRequest::method());
-        conn.send(stream, &pb::LeaseKeepAliveRequest { id: lease }.encode_to_vec());
-    }
-    let mut ttls = Vec::new();
-    while ttls.len() < streams {
-        let event = tokio::time::timeout(TIMEOUT, conn.next()).await.expect("responses come");
-        let Ok(ConnectionEvent::Message(_, response)) = event else {
-            panic!("{event:?} after {} responses", ttls.len())
-        };
-        ttls.push(pb::LeaseKeepAliveResponse::decode(response).expect("it is valid").ttl);
-    }
-    ttls
-}
 
 #[test]
 fn renewals_that_wait_for_an_election_take_no_connection_each() {

@@ -5,7 +5,7 @@ use crate::beside::Beside;
 use crate::refusal_probe::{LOST, RefusalProbe, Refusals};
 use crate::takeover::small;
 use crate::{with_peers, with_release};
-use keel_testing::calls::ask;
+use keel_testing::calls::{ask, renew_at_once};
 use keel_testing::cluster::{CONNECTED, Cluster, JoinAs, mix_runtimes};
 use keel_testing::files::temp_dir;
 use keel_testing::history::History;
@@ -46,6 +46,25 @@ fn either_kind_leads_and_brings_the_other_the_log_and_the_state() {
         {
             let dir = temp_dir();
             each_brings_the_other_the_state(cluster(dir.path(), &binaries).await).await;
+        }
+    });
+}
+
+/// etcd forwards each renewal on a connection of its own, and takes no batch.
+#[test]
+fn a_burst_of_renewals_is_forwarded_to_either_kind() {
+    const STREAMS: usize = 3000;
+    const TTL: i64 = 600;
+    with_peers(async |peers| {
+        let dir = temp_dir();
+        let cluster = cluster(dir.path(), &[ours(), peers.etcd.clone()]).await;
+        let lease = ask(cluster.addr(0), &pb::LeaseGrantRequest { ttl: TTL, id: 0 }).await.id;
+        for (leader, follower) in [(1, 0), (0, 1)] {
+            cluster.move_leader(leader).await;
+            let ttls = renew_at_once(cluster.addr(follower), lease, STREAMS).await;
+            assert!(ttls.iter().all(|ttl| *ttl == TTL));
+            let descriptors = cluster.members[0].usage().descriptors;
+            assert!(leader == 0 || descriptors < STREAMS / 4, "{descriptors} descriptors");
         }
     });
 }
