@@ -160,6 +160,13 @@ impl StoredDelivery {
         self
     }
 
+    /// The revision of the last event.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_revision(&self) -> i64 {
+        self.rest.revisions.end.main
+    }
+
     /// Whether all responses are cut.
     #[must_use]
     pub fn is_done(&self) -> bool {

@@ -1,12 +1,12 @@
 //! What each kind of client sees of a member whose peers are silent, on each runtime.
 
 use keel_testing::calls::{
-    DURING_ELECTION, get, get_request, put, put_despite, put_request, watch_request,
+    DURING_ELECTION, ask, get, get_request, put, put_despite, put_request, watch_request,
 };
 use keel_testing::cluster::Cluster;
 use keel_testing::files::temp_dir;
 use keel_testing::http::http_exchange;
-use keel_testing::server::{Server, Signal};
+use keel_testing::server::{Server, Signal, alone};
 use keel_testing::wait::{TIMEOUT, until};
 use keel_testing::{assert_contains, block_on, ours, runtimes};
 use keel_wire::messages::health::{CANNOT_SERVE, NEVER_SENT};
@@ -161,6 +161,22 @@ fn a_long_outage_ends_connections_and_watches_of_any_client_without_unrequested_
         assert!(matches!(list.next_of(&[GOAWAY, RST_STREAM, HEADERS]), Some((GOAWAY, _))));
         assert_serves_what_needs_no_quorum(member).await;
     });
+}
+
+#[test]
+fn a_stop_saves_a_quiet_watch_from_a_compaction_unless_redirection_is_off() {
+    for (flag, responses) in [("--redirect-clients=true", 2), ("--redirect-clients=false", 1)] {
+        block_on(async {
+            let dir = temp_dir();
+            let member = Server::launch(alone(&ours(), dir.path(), &[flag])).await;
+            let watch = json_watch(&member, false);
+            let revision = put(member.endpoint(), "other", "value").await;
+            ask(member.endpoint(), &pb::CompactionRequest { revision, physical: true }).await;
+            member.signal(Signal::TERM);
+            let lines = std::io::read_to_string(watch).expect("the watch ends");
+            assert_eq!(lines.matches("result").count(), responses, "{flag}: {lines}");
+        });
+    }
 }
 
 #[test]

@@ -35,8 +35,7 @@ pub(crate) struct CallerIdentity {
 impl CallerIdentity {
     /// The credentials that a client has sent, or shown when it connected.
     pub(super) fn of(headers: &HeaderMap, extensions: &Extensions) -> CallerIdentity {
-        let token = headers.get("token").or_else(|| headers.get(AUTHORIZATION));
-        let token = token.map(token_text);
+        let token = token_header(headers).map(token_text);
         let name = extensions.get::<CommonName>();
         // The gateway's certificate does not identify the clients behind it.
         let name = name.filter(|_| !headers.contains_key("grpcgateway-accept")).cloned();
@@ -100,6 +99,10 @@ impl Drop for TokenHold {
     fn drop(&mut self) {
         self.handle.tokens().release(self.timing.now(), &self.token);
     }
+}
+
+pub(super) fn token_header(headers: &HeaderMap) -> Option<&HeaderValue> {
+    headers.get("token").or_else(|| headers.get(AUTHORIZATION))
 }
 
 fn token_text(header: &HeaderValue) -> String {

@@ -22,10 +22,12 @@ mod lease;
 mod lock;
 mod maintenance;
 mod open_streams;
+mod open_watches;
 mod pages;
 mod pieces;
 mod range_stream;
 mod redirect;
+mod resume;
 #[doc(hidden)]
 pub mod shadow;
 mod size_limits;

@@ -3,14 +3,18 @@
 //! long. Without a leader, new streams of the latter kind are refused, too. Watches and keep-alives
 //! also end while the member [redirects](super::redirect).
 
+use super::identity::token_header;
+use super::open_watches::OpenWatches;
 use super::redirect::{ConnectionRedirects, resumes_streams};
+use super::resume::ResumeCost;
 use http::{Extensions, HeaderMap};
+use keel_core::mvcc::KvView;
 use keel_core::{Instant, Refusal};
 use keel_wire::messages::refusal;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -70,6 +74,8 @@ pub(super) struct StreamClient {
     wants_leader: bool,
     /// Whether it is known to open the stream again after an error.
     resumes: bool,
+    /// Go's client logs in for each stream, and the token of any other may have expired by then.
+    has_token: bool,
     ip: Option<IpAddr>,
 }
 
@@ -78,6 +84,7 @@ impl StreamClient {
         StreamClient {
             wants_leader: headers.get("hasleader").is_some_and(|value| value == "true"),
             resumes: resumes_streams(headers, extensions),
+            has_token: token_header(headers).is_some(),
             ip: extensions.get().and_then(ConnectionRedirects::ip),
         }
     }
@@ -93,7 +100,7 @@ enum StreamKind {
     /// Not a stream, but Go's client opens none while it waits for one.
     Login,
     Observer,
-    Watches,
+    Watches(Weak<OpenWatches>),
     KeepAlives {
         has_renewed: Arc<AtomicBool>,
     },
@@ -101,7 +108,7 @@ enum StreamKind {
 
 /// One round in which an unavailable member ends streams.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Eviction {
+pub(super) struct Eviction<'a> {
     pub(super) now: Instant,
     /// Since when the member is unavailable.
     pub(super) since: Instant,
@@ -109,19 +116,22 @@ pub(super) struct Eviction {
     pub(super) election: Duration,
     /// Whether there is a path to the leader.
     pub(super) may_renew: bool,
+    /// Whether a peer has reported for some time that it serves.
+    pub(super) is_peer_serving: bool,
+    pub(super) store: &'a KvView,
 }
 
-impl Eviction {
+impl Eviction<'_> {
     /// For how long a client that comes back may just have had bad luck.
     fn search_time(self) -> Duration {
         self.election * LEADERLESS_CHECKS_MAX
     }
 }
 
-/// Whose streams an eviction ends.
+/// Whose streams an eviction ends. Only a peer that serves ends one at the [cost of a watch](ResumeCost::Watch).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EvictionScope {
-    /// Those of clients that are known to resume.
+    /// Those that cost nothing to resume, or little if a peer serves.
     Resuming,
     /// Also keep-alives from before the outage, whose leases would expire if others serve.
     ResumingAndRenewing,
@@ -147,7 +157,8 @@ impl OpenStreams {
     /// The early end of a login, if its client would repeat it.
     pub(super) fn register_login(&self, client: StreamClient) -> StreamEnd {
         match client.resumes {
-            true => self.register(client, StreamKind::Login),
+            // It may carry the previous token, but needs none.
+            true => self.register(StreamClient { has_token: false, ..client }, StreamKind::Login),
             false => StreamEnd { ended: None, kind: StreamKind::Login },
         }
     }
@@ -160,8 +171,12 @@ impl OpenStreams {
         self.register(client, StreamKind::KeepAlives { has_renewed: Arc::default() })
     }
 
-    pub(super) fn register_watch_stream(&self, client: StreamClient) -> StreamEnd {
-        self.register(client, StreamKind::Watches)
+    pub(super) fn register_watch_stream(
+        &self,
+        client: StreamClient,
+        watches: &Arc<OpenWatches>,
+    ) -> StreamEnd {
+        self.register(client, StreamKind::Watches(Arc::downgrade(watches)))
     }
 
     fn register(&self, client: StreamClient, kind: StreamKind) -> StreamEnd {
@@ -177,7 +192,7 @@ impl OpenStreams {
     }
 
     /// Ends the streams that are due. Returns how many were still open.
-    pub(super) fn redirect(&self, eviction: Eviction, why: &Status) -> usize {
+    pub(super) fn redirect(&self, eviction: Eviction<'_>, why: &Status) -> usize {
         let StreamRegistry { has_redirected, streams, visits, .. } = &mut *self.lock();
         *has_redirected = true;
         visits.retain(|_, it| {
@@ -225,10 +240,10 @@ impl OpenStreams {
 impl OpenStream {
     fn is_due(
         &mut self,
-        eviction: Eviction,
+        eviction: Eviction<'_>,
         visits: &mut BTreeMap<Option<IpAddr>, Visits>,
     ) -> bool {
-        let Eviction { now, since, scope, election, may_renew } = eviction;
+        let Eviction { now, since, scope, election, may_renew, is_peer_serving, .. } = eviction;
         let arrived = since.max(*self.noticed.get_or_insert(now));
         let waited = now.since(arrived);
         let is_stuck = match &self.kind {
@@ -237,25 +252,54 @@ impl OpenStream {
             StreamKind::KeepAlives { .. } if may_renew => !self.has_renewed() && waited >= election,
             _ => true,
         };
-        match scope {
-            _ if !is_stuck => false,
-            EvictionScope::All => true,
-            _ if self.client.resumes => {
-                let visits =
-                    visits.entry(self.client.ip).or_insert(Visits { first: now, last: now });
-                visits.last = now;
-                // Whoever keeps coming back has nowhere else to go, and may stay twice as long each time.
-                let stay = arrived.since(visits.first).saturating_sub(eviction.search_time());
-                match self.kind {
-                    StreamKind::Watches => waited >= stay,
-                    // It may be another client at that address, whose lease cannot wait.
-                    _ => waited >= stay.min(eviction.search_time()),
-                }
+        if !is_stuck {
+            return false;
+        }
+        let mut stay = || self.stay(arrived, eviction, visits);
+        // All members may be cut off, so silence alone ends only a stream that costs nothing to resume.
+        match self.resume_cost(eviction.store) {
+            ResumeCost::Watch => is_peer_serving,
+            _ if scope == EvictionScope::All => true,
+            ResumeCost::Nothing => waited >= stay(),
+            ResumeCost::Modest if is_peer_serving => waited >= stay(),
+            ResumeCost::Modest | ResumeCost::Unknown => {
+                scope == EvictionScope::ResumingAndRenewing
+                    && self.has_renewed()
+                    && waited >= eviction.search_time()
             }
-            EvictionScope::ResumingAndRenewing => {
-                self.has_renewed() && waited >= eviction.search_time()
-            }
-            EvictionScope::Resuming => false,
+        }
+    }
+
+    /// What its client would pay if it ended now.
+    fn resume_cost(&self, store: &KvView) -> ResumeCost {
+        let of_client = match self.client {
+            StreamClient { resumes: false, .. } => ResumeCost::Unknown,
+            StreamClient { has_token: true, .. } => ResumeCost::Modest,
+            _ => ResumeCost::Nothing,
+        };
+        let watches = match &self.kind {
+            StreamKind::Watches(watches) => watches.upgrade(),
+            _ => None,
+        };
+        watches.map_or(of_client, |it| it.resume_cost(store).max(of_client))
+    }
+
+    /// For how long a stream that resumes may stay. Whoever keeps coming back has nowhere else to go, and may stay
+    /// twice as long each time.
+    fn stay(
+        &self,
+        arrived: Instant,
+        eviction: Eviction<'_>,
+        visits: &mut BTreeMap<Option<IpAddr>, Visits>,
+    ) -> Duration {
+        let now = eviction.now;
+        let visits = visits.entry(self.client.ip).or_insert(Visits { first: now, last: now });
+        visits.last = now;
+        let stay = arrived.since(visits.first).saturating_sub(eviction.search_time());
+        match self.kind {
+            StreamKind::Watches(_) => stay,
+            // It may be another client at that address, whose lease cannot wait.
+            _ => stay.min(eviction.search_time()),
         }
     }
 
@@ -265,7 +309,7 @@ impl OpenStream {
 
     /// A login is completed, and watches end with their hub, which tells them where to resume.
     fn ends_at_stop(&self) -> bool {
-        !matches!(self.kind, StreamKind::Login | StreamKind::Watches)
+        !matches!(self.kind, StreamKind::Login | StreamKind::Watches(_))
     }
 
     fn end(self, why: Refusal) {
@@ -307,18 +351,30 @@ impl StreamEnd {
 mod tests {
     use super::EvictionScope::{All, Resuming, ResumingAndRenewing};
     use super::*;
+    use crate::api::open_watches::tests::{store, watch};
+    use crate::api::resume::ResumeHabit;
     use std::task::Waker;
 
-    const PLAIN: StreamClient = StreamClient { wants_leader: false, resumes: false, ip: None };
+    const PLAIN: StreamClient =
+        StreamClient { wants_leader: false, resumes: false, has_token: false, ip: None };
     const WANTS_LEADER: StreamClient = StreamClient { wants_leader: true, ..PLAIN };
     const RESUMES: StreamClient = StreamClient { resumes: true, ..PLAIN };
 
-    /// An eviction at this second of an outage.
+    /// An eviction at this second of a silence.
+    fn eviction(second: u64, scope: EvictionScope, store: &KvView) -> Eviction<'_> {
+        let (since, election) = (Instant(0), Duration::from_secs(1));
+        let now = since.after(Duration::from_secs(second));
+        Eviction { now, since, scope, election, may_renew: false, is_peer_serving: false, store }
+    }
+
     fn evict(streams: &OpenStreams, second: u64, scope: EvictionScope, may_renew: bool) {
-        let (now, election) =
-            (Instant(0).after(Duration::from_secs(second)), Duration::from_secs(1));
-        let eviction = Eviction { now, since: Instant(0), scope, election, may_renew };
+        let store = store(None);
+        let eviction = Eviction { may_renew, ..eviction(second, scope, &store) };
         streams.redirect(eviction, &Status::unavailable("sick"));
+    }
+
+    fn register_watches(streams: &OpenStreams, client: StreamClient) -> StreamEnd {
+        streams.register_watch_stream(client, &Arc::default())
     }
 
     fn ends(leaving: &mut StreamEnd) -> Option<String> {
@@ -344,11 +400,11 @@ mod tests {
     fn a_redirected_stream_may_come_back_for_longer_than_it_could_have_stayed() {
         let (streams, failover) =
             (OpenStreams::default(), StreamClient { wants_leader: true, ..RESUMES });
-        let mut both = [failover, WANTS_LEADER].map(|it| streams.register_watch_stream(it));
+        let mut both = [failover, WANTS_LEADER].map(|it| register_watches(&streams, it));
         evict(&streams, 0, Resuming, false);
         assert_eq!(both.each_mut().map(ends), [Some(String::from("sick")), None]);
 
-        both[0] = streams.register_watch_stream(failover);
+        both[0] = register_watches(&streams, failover);
         for (ended, readmits) in [
             ([false, false], true),
             ([false, false], true),
@@ -369,7 +425,7 @@ mod tests {
         let mut open = [
             streams.register_keep_alives(PLAIN),
             streams.register_keep_alives(PLAIN),
-            streams.register_watch_stream(PLAIN),
+            register_watches(&streams, PLAIN),
             streams.register_observer(RESUMES),
             streams.register_stream(PLAIN),
         ];
@@ -390,21 +446,47 @@ mod tests {
     }
 
     #[test]
+    fn the_more_a_new_stream_costs_the_better_the_grounds_for_ending_the_old_one() {
+        const WITH_TOKEN: StreamClient = StreamClient { has_token: true, ..RESUMES };
+        let grounds = [(Resuming, false), (Resuming, true), (All, false), (All, true)];
+        let store = store(Some(3));
+        // It ends on silence, again and again if a peer serves, once in a long outage, and once for that peer.
+        for (cost, client, key, created, expected) in [
+            ("nothing", RESUMES, "a", 4, [true, true, true, true]),
+            ("a login", WITH_TOKEN, "a", 4, [false, true, true, true]),
+            ("an old event", RESUMES, "b", 4, [false, true, true, true]),
+            ("perhaps everything", PLAIN, "a", 4, [false, false, true, true]),
+            ("a watch", RESUMES, "a", 2, [false, true, false, true]),
+            ("a watch of an unknown client", PLAIN, "a", 2, [false, true, false, true]),
+        ] {
+            let watches = Arc::new(watch(key, created, false, ResumeHabit::AtHeader));
+            let ended = grounds.map(|(scope, is_peer_serving)| {
+                let streams = OpenStreams::default();
+                let mut open = streams.register_watch_stream(client, &watches);
+                let eviction = Eviction { is_peer_serving, ..eviction(0, scope, &store) };
+                streams.redirect(eviction, &Status::unavailable("sick"));
+                ends(&mut open).is_some()
+            });
+            assert_eq!(ended, expected, "a stream that costs {cost}");
+        }
+    }
+
+    #[test]
     fn whoever_keeps_coming_back_is_sent_away_ever_more_rarely() {
         let streams = OpenStreams::default();
-        let mut open = streams.register_watch_stream(RESUMES);
+        let mut open = register_watches(&streams, RESUMES);
         let evictions = (0..100).filter(|second| {
             evict(&streams, *second, Resuming, false);
             let has_ended = ends(&mut open).is_some();
             if has_ended {
-                open = streams.register_watch_stream(RESUMES);
+                open = register_watches(&streams, RESUMES);
             }
             has_ended
         });
         assert_eq!(evictions.collect::<Vec<_>>(), [0, 1, 2, 3, 5, 9, 17, 33, 65]);
 
         let ip = Some([192, 0, 2, 1].into());
-        let mut newcomer = streams.register_watch_stream(StreamClient { ip, ..RESUMES });
+        let mut newcomer = register_watches(&streams, StreamClient { ip, ..RESUMES });
         evict(&streams, 100, Resuming, false);
         assert!(ends(&mut newcomer).is_some());
 
@@ -429,7 +511,8 @@ mod tests {
     #[test]
     fn a_login_that_is_repeated_does_not_wait_long_at_a_member_that_is_cut_off() {
         let streams = OpenStreams::default();
-        let mut open = [RESUMES, PLAIN].map(|it| streams.register_login(it));
+        let mut open = [StreamClient { has_token: true, ..RESUMES }, PLAIN]
+            .map(|it| streams.register_login(it));
         for (now, may_renew, has_ended) in [(0, false, false), (5, true, false), (6, false, true)] {
             evict(&streams, now, Resuming, may_renew);
             assert_eq!(

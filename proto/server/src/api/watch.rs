@@ -4,9 +4,10 @@ use super::ServiceContext;
 use super::event_source::{EventFields, EventSource, overtaken};
 use super::identity::CallerIdentity;
 use super::open_streams::{StreamClient, StreamEnd};
+use super::open_watches::{OpenWatches, RequestedWatch};
 use super::pieces::{LargeResponse, PIECE_BYTES, Pieces};
 use super::redirect::fails_over;
-use crate::admission::Charge;
+use super::resume::ResumeHabit;
 use crate::node::hub;
 use crate::telemetry::audit::KeyAction;
 use crate::telemetry::metrics::SentTogether;
@@ -17,13 +18,13 @@ use keel_core::watch::{
 };
 use keel_core::{Event, Refusal};
 use keel_wire::messages::convert::keys;
-use keel_wire::messages::health::{CANNOT_SERVE, FAILOVER_HEADER};
+use keel_wire::messages::health::CANNOT_SERVE;
 use keel_wire::messages::refusal;
 use keel_wire::messages::watch_created::CreatedRevision;
 use keel_wire::messages::wire::{Change, etcdserverpb as pb};
 use pb::watch_request::RequestUnion;
 use prometheus::IntCounter;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -51,13 +52,14 @@ impl pb::WatchService for ServiceContext {
         let by = self.hold_token(self.extract_caller(&request));
         let stream = self.hub.open_for(Some(&by.account));
         let large = LargeResponse::of(&request).expect("no other service calls it");
-        let stream_end = self.open_streams.register_watch_stream(StreamClient::of(&request));
-        let wants_resume_points = request.metadata().contains_key(FAILOVER_HEADER);
+        let watches = Arc::new(OpenWatches::new(ResumeHabit::of(request.metadata().as_ref())));
+        let stream_end =
+            self.open_streams.register_watch_stream(StreamClient::of(&request), &watches);
         let resumes = fails_over(request.metadata().as_ref());
         let created_revision = CreatedRevision::for_client(request.metadata().as_ref());
         let requests = Some(request.into_inner());
         let context = self.clone();
-        let (permission_check, encoded, watches) = (None, None, StreamWatches::default());
+        let (permission_check, encoded, requested) = (None, None, VecDeque::new());
         let received = self.metrics.received_messages("etcdserverpb.Watch", "Watch");
         Ok(Response::new(WatchStream {
             context,
@@ -69,12 +71,12 @@ impl pb::WatchService for ServiceContext {
             stream_end,
             ending: None,
             resumes,
-            wants_resume_points,
             created_revision,
             stream,
             large,
             has_sent_large: false,
             encoded,
+            requested,
             watches,
             sent: SentTogether::default(),
         }))
@@ -98,8 +100,6 @@ pub(crate) struct WatchStream {
     ending: Option<Status>,
     /// Whether its client is known to log in again and resume its watches if it ends.
     resumes: bool,
-    /// Whether all its watches take a progress notification then, as those of keel's tools do.
-    wants_resume_points: bool,
     created_revision: CreatedRevision,
     stream: hub::HubStream,
     /// Takes the responses that are sent in pieces.
@@ -108,57 +108,11 @@ pub(crate) struct WatchStream {
     has_sent_large: bool,
     /// The newest encoded events: many watches get the same ones.
     encoded: Option<EncodedResponse>,
-    watches: StreamWatches,
+    /// The watches without a response from the hub yet, in order; `None` for one that is refused.
+    requested: VecDeque<Option<RequestedWatch>>,
+    watches: Arc<OpenWatches>,
     /// The responses since the stream last had nothing to send.
     sent: SentTogether,
-}
-
-/// A stream's watches, each from creation to end.
-#[derive(Debug, Default)]
-struct StreamWatches {
-    /// Those without a response from the hub yet, in order.
-    pending: VecDeque<OpenWatch>,
-    begun: BTreeMap<i64, OpenWatch>,
-}
-
-/// What lasts as long as a watch.
-#[derive(Debug, Default)]
-struct OpenWatch {
-    _span: Span,
-    _memory: Charge,
-    wants_progress: bool,
-    /// Its client would resume from this revision or a later one.
-    resumes_from: i64,
-}
-
-impl StreamWatches {
-    /// Follows the responses of the hub, which answers requests in order.
-    fn record_response(&mut self, delivery: &Delivery) {
-        let id = delivery.id;
-        match &delivery.answer {
-            WatchResponse::Created => {
-                let Some(mut watch) = self.pending.pop_front() else { return };
-                if watch.resumes_from == 0 {
-                    watch.resumes_from = delivery.revision;
-                }
-                self.begun.insert(id, watch);
-            }
-            WatchResponse::Refused { .. } => drop(self.pending.pop_front()),
-            WatchResponse::Canceled { compacted: 0, .. } => drop(self.begun.remove(&id)),
-            // It stays in the hub until the client cancels it.
-            WatchResponse::Canceled { .. } => {
-                if let Some(watch) = self.begun.get_mut(&id) {
-                    watch._span = Span::default();
-                }
-            }
-            WatchResponse::Events { events, .. } => {
-                if let Some((watch, last)) = self.begun.get_mut(&id).zip(events.last()) {
-                    watch.resumes_from = last.revision.main + 1;
-                }
-            }
-            WatchResponse::Progress => {}
-        }
-    }
 }
 
 type PermittedRequest = (pb::WatchCreateRequest, WatchPermit);
@@ -198,7 +152,7 @@ impl WatchStream {
 
     fn create(&mut self, create: pb::WatchCreateRequest, permit: WatchPermit) {
         let bytes = WATCH_BYTES + 3 * (create.key.len() + create.range_end.len());
-        let admitted = if self.watches.pending.len() + self.watches.begun.len() < MODEST_WATCHES {
+        let admitted = if self.watch_count() < MODEST_WATCHES {
             self.by.account.admit_modest_watch(bytes)
         } else {
             self.by.account.admit_watch(bytes)
@@ -210,18 +164,23 @@ impl WatchStream {
         self.by.record.add_read(KeyAction::Watch, &create.key, &create.range_end);
         let span =
             if self.by.span.is_recorded() { self.by.watch(&create) } else { Span::default() };
-        self.watches.pending.push_back(OpenWatch {
-            _span: span,
-            _memory: memory,
-            wants_progress: create.progress_notify || self.wants_resume_points,
-            resumes_from: create.start_revision,
-        });
+        self.requested.push_back(Some(RequestedWatch {
+            span,
+            memory,
+            keys: keys(first(&create.key), create.range_end.clone()),
+            start: create.start_revision,
+            wants_progress: create.progress_notify,
+        }));
         self.stream.create_permitted(watch(create), permit);
+    }
+
+    fn watch_count(&self) -> usize {
+        self.requested.len() + self.watches.count()
     }
 
     /// Tells the client why a watch is not created.
     fn refuse(&mut self, why: &Status) {
-        self.watches.pending.push_back(OpenWatch::default());
+        self.requested.push_back(None);
         // The form in which Go prints a status.
         self.stream.refuse(format!("rpc error: code = {:?} desc = {}", why.code(), why.message()));
     }
@@ -245,17 +204,23 @@ impl WatchStream {
         Poll::Ready(())
     }
 
-    /// Whether this is a progress notification for a watch that has asked for none. Programs take the first event
-    /// of such a watch's responses unchecked. But a watch that would resume at a compacted revision needs it, and
-    /// its cancellation would have no events either. One for the whole stream would also advance a watch that the
-    /// hub has just ended, and which is to resume where it was.
-    fn is_needless(&self, delivery: &Delivery) -> bool {
-        let does_without = |watch: &OpenWatch| {
-            !watch.wants_progress
-                && watch.resumes_from >= self.context.handle.latest().kv.compacted()
-        };
-        matches!(delivery.answer, WatchResponse::Progress)
-            && self.watches.begun.get(&delivery.id).map_or(self.ending.is_some(), does_without)
+    /// Whether the client gets a progress notification of the hub. At the end of a stream the hub has one for each
+    /// watch, but programs that have asked for none take the last event of every response unchecked.
+    fn takes_progress(&self, &Delivery { id, revision, .. }: &Delivery) -> bool {
+        let is_asked_for = || self.watches.takes_last_progress(id, revision);
+        if self.ending.is_some() {
+            // One for the whole stream would also advance a watch that the hub has just ended.
+            is_asked_for()
+        } else if self.stream.is_over() {
+            // The member stops, so this watch would be canceled as soon as it resumes.
+            let is_saved = || {
+                self.context.may_redirect()
+                    && self.watches.would_resume_compacted(id, &self.context.handle.latest().kv)
+            };
+            is_asked_for() || is_saved()
+        } else {
+            true
+        }
     }
 
     /// The one way in which a member ends a stream: the resume points first, and then an error that clients retry.
@@ -275,14 +240,33 @@ impl WatchStream {
         let is_denial = delivery.answer.is_denial();
         if delivery.answer.needs_login() || is_denial && self.resumes {
             self.begin_end(access_changed());
-            if delivery.revision < self.watches.begun.get(&delivery.id)?.resumes_from {
-                return None;
-            }
             delivery.answer = WatchResponse::Progress;
-        } else if is_denial && self.watches.begun.len() + self.watches.pending.len() == 1 {
+        } else if is_denial && self.watch_count() == 1 {
             self.begin_end(access_changed());
         }
-        (!self.is_needless(&delivery)).then_some(delivery)
+        let is_progress = matches!(delivery.answer, WatchResponse::Progress);
+        (!is_progress || self.takes_progress(&delivery)).then_some(delivery)
+    }
+
+    /// Follows the responses of the hub, which answers requests in order.
+    fn record_response(&mut self, &Delivery { id, revision, ref answer, .. }: &Delivery) {
+        match answer {
+            WatchResponse::Created => {
+                if let Some(watch) = self.requested.pop_front().flatten() {
+                    let view = self.context.handle.latest_on_shard();
+                    self.watches.on_created(id, revision, watch, &view.kv);
+                }
+            }
+            WatchResponse::Refused { .. } => drop(self.requested.pop_front()),
+            WatchResponse::Canceled { compacted: 0, .. } => self.watches.on_canceled(id),
+            WatchResponse::Canceled { .. } => self.watches.on_compacted(id),
+            WatchResponse::Events { events, .. } => {
+                if let Some(last) = events.last() {
+                    self.watches.on_events(id, last.revision.main);
+                }
+            }
+            WatchResponse::Progress => self.watches.on_progress(id, revision),
+        }
     }
 
     /// The stream's error. If it has none, its hub has ended because the member stops.
@@ -294,13 +278,13 @@ impl WatchStream {
     /// The response for tonic; `None` if it is sent in pieces.
     fn answer(&mut self, delivery: Delivery) -> Option<pb::WatchResponse> {
         self.sent.add(&self.context.info.timing, &delivery.answer);
-        let revision = match (&delivery.answer, self.watches.pending.front()) {
-            (WatchResponse::Created, Some(watch)) => {
-                self.created_revision.of_watch(watch.resumes_from, delivery.revision)
+        let revision = match (&delivery.answer, self.requested.front()) {
+            (WatchResponse::Created, Some(Some(watch))) => {
+                self.created_revision.of_watch(watch.start, delivery.revision)
             }
             _ => delivery.revision,
         };
-        self.watches.record_response(&delivery);
+        self.record_response(&delivery);
         let mut response = pb::WatchResponse {
             header: self.context.header_now(revision),
             watch_id: delivery.id,
@@ -442,8 +426,7 @@ impl Stream for WatchStream {
         }
         self.has_sent_large = false;
         loop {
-            if self.poll_permission_check(cx).is_pending()
-                || self.watches.pending.len() >= UNANSWERED_MAX
+            if self.poll_permission_check(cx).is_pending() || self.requested.len() >= UNANSWERED_MAX
             {
                 break;
             }
@@ -475,6 +458,7 @@ impl Stream for WatchStream {
                 }
             }
             Poll::Ready(Some(Outgoing::Stored(stored))) => {
+                this.watches.on_events(stored.id, stored.last_revision());
                 let stored = (stored, this.stream.states());
                 this.large.send(stored_responses(this.context.clone(), this.by.clone(), stored));
                 this.has_sent_large = true;

@@ -203,6 +203,11 @@ impl HubStream {
         self.refuse(CANNOT_SERVE.to_owned());
     }
 
+    /// Whether the hub has ended it. Responses may still be queued.
+    pub(crate) fn is_over(&self) -> bool {
+        self.deliveries.is_over()
+    }
+
     /// Requests a progress notification.
     pub fn progress(&self) {
         self.hub.advance();

@@ -5,7 +5,7 @@
 
 use super::attempts::{Attempt, Retries};
 use super::connections::drains_some;
-use super::{ConnectionRedirects, RedirectMode, cannot_serve, is_go_client, is_grpc_channel};
+use super::{ConnectionRedirects, cannot_serve, is_go_client, is_grpc_channel};
 use crate::api::ServiceContext;
 use crate::deadline;
 use crate::rpcs::{self, Kind, Rpc};
@@ -143,8 +143,7 @@ impl ServiceContext {
         let has_timed_out = Status::from_header_map(response.headers())
             .is_some_and(|it| matches!(it.code(), Code::Unavailable | Code::DeadlineExceeded));
         let health = self.handle.health();
-        match has_timed_out && self.redirection.mode != RedirectMode::Off && health.cause.is_some()
-        {
+        match has_timed_out && self.may_redirect() && health.cause.is_some() {
             true => cannot_serve(health).into_http(),
             false => response,
         }

@@ -1,9 +1,10 @@
 //! Sends the clients of a sick member elsewhere, by ending their connections and streams.
 //!
 //! A member that is cut off cannot tell whether any other serves. So on silence alone, it does only what would be
-//! harmless if all were cut off: it hurries the clients that [resume](resumes_streams) unnoticed, and accepts whoever
-//! comes back. All others wait as with etcd, until the core has [grounds](MemberHealth::redirects_all) for more. A
-//! client that balances over all members comes back at once, which is why Go's also has its [`calls`] refused.
+//! harmless if all were cut off: it ends the streams that [cost nothing](super::resume::ResumeCost) to resume, and
+//! accepts whoever comes back. All others wait as with etcd, until the core has [grounds](MemberHealth::redirects_all)
+//! for more. A client that balances over all members comes back at once, which is why Go's also has its [`calls`]
+//! refused.
 
 mod attempts;
 mod calls;
@@ -105,6 +106,8 @@ impl ServiceContext {
         // All streams end once for a peer that serves, and once for a long outage. Either comes a round late, so
         // that GOAWAY is ahead of it.
         let (since, mut grounds, mut used_grounds) = (clock.now(), 0, 0);
+        // Rounds become rarer, until new grounds let further clients search for another member.
+        let mut last_grounds_at = since;
         while handle.is_unavailable() {
             let (now, health) = (clock.now(), handle.health());
             let scope = match redirection.mode {
@@ -114,18 +117,27 @@ impl ServiceContext {
             };
             used_grounds = used_grounds.max(grounds);
             grounds = grounds_for_all(health);
-            if redirection.mode != RedirectMode::Off {
-                let (election, may_renew) = (redirection.election, self.may_renew_leases());
-                let eviction = Eviction { now, since, scope, election, may_renew };
+            if grounds > used_grounds {
+                last_grounds_at = now;
+            }
+            if self.may_redirect() {
+                let eviction = Eviction {
+                    now,
+                    since,
+                    scope,
+                    election: redirection.election,
+                    may_renew: self.may_renew_leases(),
+                    is_peer_serving: health.is_peer_serving() && health.redirects_all(),
+                    store: &handle.latest().kv,
+                };
                 metrics
                     .redirected("stream", open_streams.redirect(eviction, &cannot_serve(health)));
             }
             if handle.is_damaged() {
                 open_streams.end_all(&cannot_serve(health));
             }
-            clock
-                .sleep((now.since(since) / 8).min(redirection.election).max(REVIEW_INTERVAL))
-                .await;
+            let pause = now.since(last_grounds_at) / 8;
+            clock.sleep(pause.min(redirection.election).max(REVIEW_INTERVAL)).await;
         }
     }
 
@@ -133,8 +145,12 @@ impl ServiceContext {
         self.handle.redirects_with(self.redirection.looks_dead())
     }
 
+    pub(super) fn may_redirect(&self) -> bool {
+        self.redirection.mode != RedirectMode::Off
+    }
+
     pub(super) fn is_redirecting(&self) -> bool {
-        self.handle.redirects() && self.redirection.mode != RedirectMode::Off
+        self.handle.redirects() && self.may_redirect()
     }
 
     /// Why the member cannot serve, if it sends clients elsewhere for that.

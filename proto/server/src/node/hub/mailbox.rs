@@ -166,6 +166,10 @@ impl Drop for MailboxSender {
 }
 
 impl MailboxReceiver {
+    pub(super) fn is_over(&self) -> bool {
+        self.0.lock_state().over
+    }
+
     pub(super) fn states(&self) -> SharedStates {
         self.0.lock_state().states.clone().unwrap_or_default()
     }
