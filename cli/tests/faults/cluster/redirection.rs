@@ -80,6 +80,10 @@ impl RawConnection {
 
     /// Calls a method with a request for the key `k`.
     fn call_like_go(&mut self, path: &str) {
+        self.call_for_key(path, b'k');
+    }
+
+    fn call_for_key(&mut self, path: &str, key: u8) {
         let fields = [
             [":method", "POST"],
             [":scheme", "http"],
@@ -92,7 +96,7 @@ impl RawConnection {
         let string = |text: &str| [&text.len().to_le_bytes()[..1], text.as_bytes()].concat();
         let head = fields.map(|[name, value]| [vec![0], string(name), string(value)].concat());
         self.send(HEADERS, END_HEADERS, 1, &head.concat());
-        self.send(DATA, END_STREAM, 1, b"\0\0\0\0\x03\x0a\x01k");
+        self.send(DATA, END_STREAM, 1, &[0, 0, 0, 0, 3, 0x0a, 1, key]);
     }
 }
 
@@ -208,6 +212,22 @@ fn calls_of_the_go_client_are_refused_until_they_have_nowhere_else_to_go() {
 
         peers.iter().for_each(|peer| peer.signal(Signal::CONT));
         assert_eq!(get(member.endpoint(), "key").await.as_deref(), Some("before"));
+    });
+}
+
+#[test]
+fn a_refused_list_drains_a_new_connection_and_spares_an_old_one() {
+    with_member("--redirect-clients=true", async |member, peers| {
+        let old = RawConnection::open(member).expect("it is healthy");
+        isolate(member, peers).await;
+        // In its first second, a silence drains any connection.
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        let new = RawConnection::open(member).expect("handshakes succeed");
+        for (mut connection, key, first) in [(new, b'a', GOAWAY), (old, b'b', RST_STREAM)] {
+            connection.call_for_key("/etcdserverpb.KV/RangeStream", key);
+            let frame = connection.next_of(&[GOAWAY, RST_STREAM, HEADERS]);
+            assert_eq!(frame.map(|(kind, _)| kind), Some(first));
+        }
     });
 }
 

@@ -75,7 +75,7 @@ use keel_wire::messages::refusal;
 use keel_wire::messages::wire::{etcdserverpb as pb, tree};
 use open_streams::OpenStreams;
 use pieces::LargeResponse;
-use redirect::CallHead;
+use redirect::{CallHead, mark_refusal};
 use shadow::Shadow;
 use size_limits::{SizeLimit, SizeLimitLog};
 use std::num::NonZeroUsize;
@@ -381,15 +381,15 @@ impl Services {
             }
             None => context.check_call(&request, None),
         };
-        let stream_refusal = head.and_then(CallHead::stream_refusal);
+        let stream_refusal = head.and_then(|head| context.stream_refusal(head));
         let is_resumable_login =
             method == Some((rpcs::AUTH, "Authenticate")) && redirect::fails_over(request.headers());
         let response = match checked.and_then(|()| dispatch(context, rpc, request)) {
             Ok(response) if is_resumable_login => context.keep_login_resumable(response.await),
-            Ok(response) => context.mark_refusal(response.await, stream_refusal),
+            Ok(response) => mark_refusal(response.await, stream_refusal),
             Err(status) => {
                 done.end(&status);
-                return context.mark_refusal(status.into_http(), stream_refusal);
+                return mark_refusal(status.into_http(), stream_refusal);
             }
         };
         // The service `KV` reports its own calls, with more details.

@@ -55,17 +55,16 @@ impl<'a> CallHead<'a> {
         }
     }
 
-    /// How a call is refused so that gRPC itself repeats it. Nothing else repeats a `RangeStream` of Go's client.
-    /// `None` behind a proxy, which would turn this refusal into an error.
-    pub(in crate::api) fn stream_refusal(self) -> Option<Unprocessed> {
+    /// Whether the call is refused so that gRPC itself repeats it. Nothing else repeats a `RangeStream` of Go's
+    /// client. A proxy would turn this refusal into an error.
+    fn takes_stream_refusal(self) -> bool {
         let is_needed = match self.rpc.kind {
             Kind::Unary => !super::fails_over(self.headers),
             // If the second attempt ends before gRPC has sent its request again, it reports `EOF`, which ends a watch.
             Kind::BidiStream => false,
             Kind::ServerStream => is_go_client(self.headers),
         };
-        (is_needed && is_grpc_channel(self.headers, self.extensions))
-            .then_some(Unprocessed { drains_connection: self.rpc.kind == Kind::ServerStream })
+        is_needed && is_grpc_channel(self.headers, self.extensions)
     }
 }
 
@@ -92,7 +91,7 @@ impl ServiceContext {
             };
         let refusal = match (is_retried, is_forced) {
             (false, false) => return Ok(()),
-            _ if is_offered || is_go || call.stream_refusal().is_some() => {
+            _ if is_offered || is_go || call.takes_stream_refusal() => {
                 Status::unavailable(NEVER_SENT)
             }
             _ => cannot_serve(self.handle.health()),
@@ -115,7 +114,7 @@ impl ServiceContext {
         let retries = match call.rpc.kind {
             Kind::Unary if is_only_slow && now < client.stays_until => return false,
             Kind::Unary => Retries::Many,
-            Kind::ServerStream if !is_only_slow && call.stream_refusal().is_some() => Retries::One,
+            Kind::ServerStream if !is_only_slow && call.takes_stream_refusal() => Retries::One,
             Kind::BidiStream
                 if client.is_go && call.rpc.service == rpcs::WATCH && !self.reaches_leader() =>
             {
@@ -129,6 +128,9 @@ impl ServiceContext {
         let attempt = Attempt { digest: digest.finish(), timeout, retries };
         let mut refused = self.redirection.refused.lock().unwrap_or_else(PoisonError::into_inner);
         let refuses = refused.refuses(now, attempt);
+        if !refuses {
+            client.replaceable_until = now;
+        }
         // Calls that merely look alike are no evidence that their client has one endpoint.
         let is_distinct = !message.is_empty() && (call.rpc.writes || timeout.is_some());
         if !refuses && is_distinct {
@@ -149,19 +151,29 @@ impl ServiceContext {
         }
     }
 
-    /// Turns a refusal into [that of a stream](CallHead::stream_refusal), if there is one.
-    pub(in crate::api) fn mark_refusal(
-        &self,
-        mut response: Response<Body>,
-        refusal: Option<Unprocessed>,
-    ) -> Response<Body> {
-        if let Some(mut refusal) = refusal
-            && Status::from_header_map(response.headers())
-                .is_some_and(|it| it.message() == NEVER_SENT)
-        {
-            refusal.drains_connection &= self.handle.redirects_with(drains_some);
-            response.extensions_mut().insert(refusal);
-        }
-        response
+    /// How gRPC is made to repeat a refused call, if it can be. It does so only once, and may pick the same
+    /// connection unless that is drained.
+    pub(in crate::api) fn stream_refusal(&self, call: CallHead<'_>) -> Option<Unprocessed> {
+        let is_replaceable = || {
+            let client = call.extensions.get::<ConnectionRedirects>();
+            client.is_some_and(|it| self.info.timing.now() < it.lock().replaceable_until)
+        };
+        call.takes_stream_refusal().then(|| Unprocessed {
+            drains_connection: call.rpc.kind == Kind::ServerStream
+                && (self.handle.redirects_with(drains_some) || is_replaceable()),
+        })
     }
+}
+
+/// Turns a refusal into [that of a stream](ServiceContext::stream_refusal), if there is one.
+pub(in crate::api) fn mark_refusal(
+    mut response: Response<Body>,
+    refusal: Option<Unprocessed>,
+) -> Response<Body> {
+    if let Some(refusal) = refusal
+        && Status::from_header_map(response.headers()).is_some_and(|it| it.message() == NEVER_SENT)
+    {
+        response.extensions_mut().insert(refusal);
+    }
+    response
 }

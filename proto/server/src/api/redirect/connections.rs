@@ -1,7 +1,8 @@
 //! Has clients connect again, so that a balancer in between can choose another member.
 //!
 //! A balancer that has dropped all members takes no new connection, while the old one would have outlived the
-//! outage. So on silence alone, connections are drained only before any balancer can have reacted.
+//! outage. So on silence alone, connections are drained only before any balancer can have reacted, or while they
+//! are so new that their balancer, if they have one, has just taken a connection.
 
 use super::{REVIEW_INTERVAL, RedirectMode, grounds_for_all, is_outdone};
 use crate::api::{ServiceContext, Services};
@@ -29,6 +30,8 @@ pub(super) struct ConnectedClient {
     pub(super) does_maintenance: bool,
     /// Until when a slow member takes all its calls.
     pub(super) stays_until: Instant,
+    /// Until when it is new, and no call that has come back shows it to be its client's only one.
+    pub(super) replaceable_until: Instant,
 }
 
 impl ConnectionRedirects {
@@ -58,6 +61,7 @@ impl Services {
             metrics.redirected("connection", 1);
             return fail_handshake(control, clock).await;
         }
+        client.lock().replaceable_until = context.info.timing.now().after(redirection.election);
         context.until_drain_is_due(client, clock).await;
         metrics.redirected("connection", 1);
         control.drain();

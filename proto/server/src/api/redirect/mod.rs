@@ -15,7 +15,7 @@ use super::{ServiceContext, Services};
 use crate::node::published_health::HealthCondition;
 use crate::rpcs::{self, Rpc};
 use attempts::RefusedCalls;
-pub(super) use calls::CallHead;
+pub(super) use calls::{CallHead, mark_refusal};
 pub(crate) use connections::ConnectionRedirects;
 use http::{Extensions, HeaderMap, header};
 use keel_core::{HealthCause, MemberHealth, NodeId};
