@@ -12,6 +12,7 @@ use crate::command::Keys;
 use crate::types::Index;
 use crate::view::View;
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -29,6 +30,7 @@ const LOGGED_OUT: &str =
 const SUSPENSION_MAX: Duration = Duration::from_secs(10);
 
 /// What a permit has lost.
+#[derive(PartialEq, Eq)]
 pub(super) enum PermitLoss {
     Credentials,
     Permission,
@@ -120,7 +122,17 @@ impl Hub {
         if version(before) == version(&self.view.auth) || mutant!(WatchOutlivesUser) {
             return;
         }
-        for slot in self.watchers.iter().map(|(slot, _)| slot).collect::<Vec<_>>() {
+        let checked: Vec<_> =
+            self.watchers.iter().map(|(slot, it)| (slot, it.check_permit(&self.view))).collect();
+        // A client that logs in again resumes all watches of its stream, and loses those that are still denied.
+        let waiting_streams: BTreeSet<u32> = checked
+            .iter()
+            .filter(|(_, verdict)| *verdict == Err(PermitLoss::Permission))
+            .map(|(slot, _)| self.watchers.get(*slot))
+            .filter(|watcher| watcher.sync_state != WatchState::EndedByCompaction)
+            .map(|watcher| watcher.stream)
+            .collect();
+        for (slot, verdict) in checked {
             let watcher = self.watchers.get(slot);
             let (from, is_suspended) = match watcher.sync_state {
                 WatchState::Synced(_) => (watcher.start.max(sent + 1), false),
@@ -128,11 +140,13 @@ impl Hub {
                 WatchState::Suspended { from, .. } => (from, true),
                 WatchState::EndedByCompaction => continue,
             };
-            match (watcher.check_permit(&self.view), is_suspended) {
-                (Err(PermitLoss::Credentials), _) => self.deny(slot, from, LOGGED_OUT),
-                (Err(PermitLoss::Permission), false) => self.suspend(slot, from),
+            match (verdict, is_suspended) {
+                (Err(PermitLoss::Credentials), _) if !waiting_streams.contains(&watcher.stream) => {
+                    self.deny(slot, from, LOGGED_OUT);
+                }
+                (Err(_), false) => self.suspend(slot, from),
                 (Ok(()), true) => self.resume(slot, from),
-                (Err(PermitLoss::Permission), true) | (Ok(()), false) => {}
+                (Err(_), true) | (Ok(()), false) => {}
             }
         }
     }
@@ -149,12 +163,14 @@ impl Hub {
         if from > self.revision { self.make_synced(slot) } else { self.make_unsynced(slot, from) }
     }
 
-    /// Ends the watches whose permission has not returned.
+    /// Ends the watches whose permission has not returned, and those that have waited for them.
     pub(super) fn cancel_suspended(&mut self) {
         while let Some(&(until, slot)) = self.suspended.first()
             && until <= self.now
         {
-            self.deny(slot, self.watchers.get(slot).next_revision(), DENIED);
+            let watcher = self.watchers.get(slot);
+            let needs_login = watcher.check_permit(&self.view) == Err(PermitLoss::Credentials);
+            self.deny(slot, watcher.next_revision(), if needs_login { LOGGED_OUT } else { DENIED });
         }
     }
 
@@ -235,7 +251,11 @@ mod tests {
         }
 
         fn watch(&mut self, permit: WatchPermit) -> Vec<String> {
-            let watch = Watch { keys: Some(Keys::One("k".into())), ..Watch::default() };
+            self.watch_key("k", permit)
+        }
+
+        fn watch_key(&mut self, key: &'static str, permit: WatchPermit) -> Vec<String> {
+            let watch = Watch { keys: Some(Keys::One(key.into())), ..Watch::default() };
             self.hub.create_permitted(Instant(0), STREAM, watch, permit);
             self.responses()
         }
@@ -349,6 +369,30 @@ mod tests {
                 member.step(batch).concat()
             });
         assert_eq!(responses, ["", "", "logged out"]);
+    }
+
+    #[test]
+    fn a_stream_is_sent_to_log_in_only_once_all_its_watches_have_their_permission() {
+        let table = [
+            (vec![grant("ann", ROOT)], ["logged out", "logged out"]),
+            (vec![], ["logged out", "denied"]),
+        ];
+        for (second_grant, expected) in table {
+            let mut member = WatchedStore::new(1 << 20);
+            let batch = member.apply(&[grant("ann", ROOT)]);
+            member.step(batch);
+            for key in ["k", "other"] {
+                member.watch_key(key, WatchPermit::by_token("ann".into(), &member.view()));
+            }
+            for request in [delete_ann(), add_user("ann", "new"), grant("ann", "reader")] {
+                let batch = member.apply(&[request]);
+                assert!(member.step(batch).is_empty());
+            }
+            let batch = member.apply(&second_grant);
+            let at_once = member.step(batch);
+            assert_eq!(at_once.is_empty(), second_grant.is_empty());
+            assert_eq!([at_once, member.outlast_suspensions()].concat(), expected);
+        }
     }
 
     #[test]
