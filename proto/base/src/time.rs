@@ -82,6 +82,12 @@ impl<T: Time> Clock for T {
     }
 }
 
+impl std::fmt::Debug for AnyTime {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AnyTime").finish_non_exhaustive()
+    }
+}
+
 impl AnyTime {
     /// Hides a clock's type.
     pub fn of(time: impl Time) -> AnyTime {

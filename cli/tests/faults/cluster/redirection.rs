@@ -1,7 +1,8 @@
 //! What each kind of client sees of a member whose peers are silent, on each runtime.
 
 use keel_testing::calls::{
-    DURING_ELECTION, ask, get, get_request, put, put_despite, put_request, watch_request,
+    DURING_ELECTION, ask, call_within, get, get_request, put, put_despite, put_request,
+    watch_request,
 };
 use keel_testing::cluster::Cluster;
 use keel_testing::files::temp_dir;
@@ -261,6 +262,17 @@ fn a_watch_of_the_go_client_is_not_refused_for_a_login_that_the_member_lacks() {
         let mut client = pb::watch_client::WatchClient::new(go_channel(member));
         let response = async { client.watch(request).await?.into_inner().message().await };
         assert_contains(response.await.expect_err("the stream ends").message(), CANNOT_SERVE);
+    });
+}
+
+#[test]
+fn a_serializable_read_of_a_future_revision_does_not_wait_for_silent_peers() {
+    with_member("--redirect-clients=true", async |member, peers| {
+        peers.iter().for_each(|peer| peer.signal(Signal::STOP));
+        let read = pb::RangeRequest { revision: 1000, serializable: true, ..get_request("key") };
+        // Less than a read waits for a quorum.
+        let response = call_within(Duration::from_secs(5), member.endpoint(), &read).await;
+        assert_contains(response.expect_err("it is too early").message(), "future revision");
     });
 }
 

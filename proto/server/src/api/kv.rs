@@ -15,12 +15,17 @@ use keel_core::command::{
 use keel_core::mvcc::KvView;
 use keel_core::node::put_cost;
 use keel_core::{LeaseId, Order, Proposal, Refusal, Reply, Ticket, View};
+use keel_host::Time;
 use keel_wire::messages::convert::{Operation, propose, propose_again, request};
 use keel_wire::messages::refusal::{self, BadRequest};
 use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
 use pb::response_op::Response as Inner;
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::{Request, Response, Status};
+
+/// For how long a serializable read waits for a revision that its member lacks.
+const CATCH_UP_MAX: Duration = Duration::from_millis(500);
 
 #[tonic::async_trait]
 impl pb::KvService for ServiceContext {
@@ -223,12 +228,22 @@ impl ServiceContext {
             {
                 return Ok(local);
             }
-            return Ok(self.handle.read_on_shard().await.unwrap_or(local));
+            return Ok(self.catch_up_briefly().await.unwrap_or(local));
         }
         self.handle.read_on_shard().await.map_err(|why| {
             self.metrics.read_index_failed(!is_timeout(why));
             refusal::status(why)
         })
+    }
+
+    /// The leader's state, unless that takes long. An outage may have begun that this member has not noticed yet.
+    async fn catch_up_briefly(&self) -> Option<Arc<View>> {
+        let read = self.handle.read_on_shard();
+        match &self.clock {
+            // Boxed, since every call would have room for it otherwise.
+            Some(clock) => Box::pin(clock.within(CATCH_UP_MAX, read)).await.ok()?.ok(),
+            None => read.await.ok(),
+        }
     }
 
     async fn read_range(

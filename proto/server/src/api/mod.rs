@@ -66,7 +66,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body::Body as HttpBody;
 use http_body_util::BodyExt;
 use keel_core::{Instant, Refusal, Term, View};
-use keel_host::{Host, Logger};
+use keel_host::{AnyTime, Host, Logger};
 use keel_transport::frequent::ENCODING;
 use keel_transport::gate::RequestClass;
 use keel_transport::paths;
@@ -154,6 +154,8 @@ pub(crate) struct ServiceContext {
     pub(crate) metrics: Metrics,
     open_streams: Arc<OpenStreams>,
     cleanups: Cleanups,
+    /// That of the shard, once the services run on one.
+    clock: Option<AnyTime>,
     pub(crate) admission: Admission,
     redirection: Arc<Redirection>,
     size_limit_log: Arc<SizeLimitLog>,
@@ -179,6 +181,7 @@ impl Services {
             metrics,
             open_streams: leaderless,
             cleanups,
+            clock: None,
             admission: Admission::default(),
             redirection: Arc::default(),
             size_limit_log: Arc::default(),
@@ -234,6 +237,7 @@ impl Services {
     pub fn on_shard<H: Host>(&self, host: &H, shards: NonZeroUsize) -> Services {
         let mut context = ServiceContext::clone(&self.context);
         context.cleanups = Cleanups::run_by(host);
+        context.clock = Some(AnyTime::of(host.time().clone()));
         context.admission = context.admission.on_shard(host);
         if shards.get() > 1 {
             context.handle = context.handle.with_batched_reads(host);
