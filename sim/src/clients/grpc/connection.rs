@@ -27,7 +27,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct Connection {
     sender: SendRequest<Body>,
-    is_like_go: bool,
+    /// The version of Go's client whose headers it sends.
+    go_version: Option<&'static str>,
     token: Option<HeaderValue>,
 }
 
@@ -71,7 +72,7 @@ impl Connection {
     }
 
     /// Go's client with its defaults: it sends no pings, and no request before it has the server's settings.
-    pub(super) async fn of_go(testbed: &impl Testbed, member: usize) -> io::Result<Connection> {
+    pub(crate) async fn of_go(testbed: &impl Testbed, member: usize) -> io::Result<Connection> {
         let mut builder = Builder::new(LocalExecutor);
         builder.initial_max_send_streams(0);
         Ok(Connection::build(builder, testbed, member).await?.like_go())
@@ -100,12 +101,16 @@ impl Connection {
             // Pending requests get the error as well.
             let _ = connection.await;
         });
-        Ok(Connection { sender, is_like_go: false, token: None })
+        Ok(Connection { sender, go_version: None, token: None })
     }
 
     /// The same connection with the headers of Go's client, for a caller that follows redirections as that does.
     pub(crate) fn like_go(self) -> Connection {
-        Connection { is_like_go: true, ..self }
+        self.like_go_of("3.7")
+    }
+
+    pub(crate) fn like_go_of(self, version: &'static str) -> Connection {
+        Connection { go_version: Some(version), ..self }
     }
 
     pub(crate) fn with_token(self, token: &str) -> Connection {
@@ -128,11 +133,11 @@ impl Service<Request<Body>> for Connection {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        if self.is_like_go {
+        if let Some(version) = self.go_version {
             request
                 .headers_mut()
                 .insert(USER_AGENT, HeaderValue::from_static("keel-sim grpc-go/1"));
-            request.headers_mut().insert("client-api-version", HeaderValue::from_static("3.7"));
+            request.headers_mut().insert("client-api-version", HeaderValue::from_static(version));
         }
         if let Some(token) = &self.token {
             request.headers_mut().insert("token", token.clone());

@@ -242,7 +242,7 @@ impl World {
         for number in 0..size(knobs.sessions) {
             self.scheduler.spawn_client(run_session(net.clone(), number));
         }
-        let proxy = watcher::proxy(net.clone(), self.machines.len());
+        let proxy = watcher::proxy(net.clone(), 0..self.machines.len());
         for number in 0..size(knobs.watchers) {
             let model = Rc::new(RefCell::new(WatchModel::new(knobs.seed, number as u64)));
             let watcher = WorldWatcher {

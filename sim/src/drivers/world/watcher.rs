@@ -16,6 +16,7 @@ use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
 use std::cell::RefCell;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -39,9 +40,9 @@ pub(super) struct WorldWatcher {
     pub(super) proxy: WatchProxy,
 }
 
-/// The proxy of all watchers. It has room for a few responses, so that slow watchers leave its shared watches.
-pub(super) fn proxy(net: WorldNet, members: usize) -> WatchProxy {
-    let endpoints: Vec<String> = (0..members).map(|at| url(at, 2379)).collect();
+/// A gRPC proxy for these members. It has room for a few responses, so that slow watchers leave its shared watches.
+pub(super) fn proxy(net: WorldNet, members: Range<usize>) -> WatchProxy {
+    let endpoints: Vec<String> = members.map(|at| url(at, 2379)).collect();
     WatchProxy::new(net, &endpoints, Duration::from_millis(500), 1024).expect("they are URLs")
 }
 

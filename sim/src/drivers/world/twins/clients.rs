@@ -1,9 +1,10 @@
 //! Clients as many programs have them: each knows one member, and makes no effort to survive.
 
 use super::Fates;
-use super::playbook::{USER, log_in};
+use super::playbook::{USER, log_in, token_of};
 use crate::clients::grpc::{Connection, Testbed, origin};
 use crate::drivers::world::net::WorldNet;
+use crate::drivers::world::watcher::proxy;
 use keel_core::Instant;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::kv_client::KvClient;
@@ -15,17 +16,26 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout, timeout_at};
-use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::Status;
+use tokio_stream::{Stream, StreamExt};
+use tonic::{Request, Status, Streaming};
 
-const KEY: &str = "naive";
+pub(super) const KEY: &str = "naive";
 const CALL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longer than a member lets a call wait.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// A watch that has had no event for this long at the end of the run counts as hung.
 const SILENCE: Duration = Duration::from_secs(5);
+
+/// What a lease holder does about its stream.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Holder {
+    Reopens,
+    HasOneStream,
+    /// Go's client logs in for each stream. When all do so at once, some wait for longer than their leases last.
+    GoWithPassword,
+}
 
 /// The naive clients of one member.
 #[derive(Clone)]
@@ -43,8 +53,16 @@ impl NaiveClients {
             self.live("the watch", self.watch(|it| it)),
             // It has the headers of Go's client, but does not wait for the handshake.
             self.live("the watch behind a proxy", self.watch(Connection::like_go)),
-            self.live("the lease holder that reopens its stream", self.hold_lease(true)),
-            self.live("the lease holder with one stream", self.hold_lease(false)),
+            self.live("the watch through the gRPC proxy", self.watch_through_grpc_proxy()),
+            self.live("Go's quiet watch", self.watch_quiet_key_like_go()),
+            self.live("Go's watch with progress", self.watch_with_progress_like_go()),
+            self.live("the lease holder that reopens its stream", self.hold_lease(Holder::Reopens)),
+            self.live("the lease holder with one stream", self.hold_lease(Holder::HasOneStream)),
+            async {
+                if self.has_users {
+                    self.live("Go's lease holder", self.hold_lease(Holder::GoWithPassword)).await;
+                }
+            },
             self.call_without_retries(),
         );
     }
@@ -56,10 +74,24 @@ impl NaiveClients {
 
     async fn watch(&self, disguise: fn(Connection) -> Connection) -> Result<(), Status> {
         let create = pb::WatchCreateRequest { key: KEY.into(), ..Default::default() };
-        let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         let mut client = WatchClient::with_origin(disguise(self.connect(USER).await?), origin());
-        let requests = tokio_stream::once(create).chain(tokio_stream::pending());
-        let (mut responses, mut heard) = (client.watch(requests).await?.into_inner(), Instant(0));
+        self.follow(client.watch(only(create)).await?.into_inner()).await
+    }
+
+    async fn watch_through_grpc_proxy(&self) -> Result<(), Status> {
+        let create = pb::WatchCreateRequest { key: KEY.into(), ..Default::default() };
+        let mut request = Request::new(only(create));
+        if self.has_users {
+            let token = token_of(Connection::open(&self.net, self.member).await?, USER).await?;
+            request.metadata_mut().insert("token", token.parse().expect("a token is ASCII"));
+        }
+        let proxy = proxy(self.net.clone(), self.member..self.member + 1);
+        let mut client = WatchClient::with_origin(proxy, origin());
+        self.follow(client.watch(request).await?.into_inner()).await
+    }
+
+    async fn follow(&self, mut responses: Streaming<pb::WatchResponse>) -> Result<(), Status> {
+        let mut heard = Instant(0);
         while let Ok(response) = timeout(self.time_left(), responses.message()).await {
             match response?.ok_or_else(gave_up)? {
                 response if response.canceled => {
@@ -72,14 +104,16 @@ impl NaiveClients {
     }
 
     /// Gives up when the lease's time has passed without a renewal.
-    async fn hold_lease(&self, reopens: bool) -> Result<(), Status> {
+    async fn hold_lease(&self, holder: Holder) -> Result<(), Status> {
         let ttl = self.net.knobs().lease_ttl;
         let mut client = LeaseClient::with_origin(self.connect("root").await?, origin());
         let grant = pb::LeaseGrantRequest { id: 0, ttl: ttl.as_secs().cast_signed() };
         let id = client.lease_grant(grant).await?.into_inner().id;
         let mut deadline = tokio::time::Instant::now() + ttl;
-        while let Ok(Err(why)) = timeout(self.time_left(), self.renew(id, &mut deadline)).await {
-            if !reopens || tokio::time::Instant::now() >= deadline {
+        while let Ok(Err(why)) =
+            timeout(self.time_left(), self.renew(holder, id, &mut deadline)).await
+        {
+            if holder != Holder::Reopens || tokio::time::Instant::now() >= deadline {
                 return Err(why);
             }
             sleep(RETRY_PAUSE).await;
@@ -89,6 +123,7 @@ impl NaiveClients {
 
     async fn renew(
         &self,
+        holder: Holder,
         id: i64,
         deadline: &mut tokio::time::Instant,
     ) -> Result<Infallible, Status> {
@@ -96,7 +131,11 @@ impl NaiveClients {
         let request = || requests.send(pb::LeaseKeepAliveRequest { id }).map_err(|_| gave_up());
         request()?;
         let open = async {
-            let mut client = LeaseClient::with_origin(self.connect("root").await?, origin());
+            let connection = match holder {
+                Holder::Reopens | Holder::HasOneStream => self.connect("root").await?,
+                Holder::GoWithPassword => self.connect_like_go("root").await?,
+            };
+            let mut client = LeaseClient::with_origin(connection, origin());
             client.lease_keep_alive(UnboundedReceiverStream::new(outbox)).await
         };
         let mut responses = timeout_at(*deadline, open).await.map_err(|_| gave_up())??.into_inner();
@@ -134,14 +173,27 @@ impl NaiveClients {
         calls.join_all().await;
     }
 
-    async fn connect(&self, user: &str) -> Result<Connection, Status> {
-        let connection = Connection::without_pings(&self.net, self.member).await?;
+    pub(super) async fn connect(&self, user: &str) -> Result<Connection, Status> {
+        self.identify(Connection::without_pings(&self.net, self.member).await?, user).await
+    }
+
+    pub(super) async fn connect_like_go(&self, user: &str) -> Result<Connection, Status> {
+        self.identify(Connection::of_go(&self.net, self.member).await?, user).await
+    }
+
+    async fn identify(&self, connection: Connection, user: &str) -> Result<Connection, Status> {
         if self.has_users { log_in(connection, user).await } else { Ok(connection) }
     }
 
-    fn time_left(&self) -> Duration {
+    pub(super) fn time_left(&self) -> Duration {
         Instant(0).after(self.net.knobs().run).since(self.net.now())
     }
+}
+
+/// The requests of a stream with one watch.
+pub(super) fn only(create: pb::WatchCreateRequest) -> impl Stream<Item = pb::WatchRequest> {
+    let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    tokio_stream::once(create).chain(tokio_stream::pending())
 }
 
 fn gave_up() -> Status {

@@ -2,9 +2,10 @@
 //!
 //! There are two exceptions: its member is faulty and hears a peer that serves, or the fault is long. Neither is
 //! judged by what a member believes. A peer serves if it is of a faultless majority, or, where packets are lost,
-//! if it has just answered a write.
+//! if it has just answered a write. A long fault does not excuse the loss of a watch to a compaction.
 
 mod clients;
+mod go_watches;
 mod playbook;
 
 use super::net::WorldNet;
@@ -14,7 +15,8 @@ use crate::language::{Action, Scenario};
 use crate::machine::faults::{Faults, LinkFaults, MemberFaults};
 use crate::machine::member::name;
 use crate::run::{Report, Timeline, Violation};
-use keel_core::Instant;
+use keel_core::{Instant, Refusal};
+use keel_wire::messages::refusal;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,6 +30,13 @@ const AFTERMATH: Duration = Duration::from_secs(10);
 /// For how long an answered write shows that its member serves.
 const PROOF_OF_SERVICE: Duration = Duration::from_secs(2);
 
+/// Why a client may fare worse with redirection.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Exception {
+    PeerServes,
+    LongFault,
+}
+
 /// What has become of the naive clients of a run.
 #[derive(Clone, Default)]
 struct Fates(Arc<Mutex<FateRecords>>);
@@ -37,7 +46,7 @@ struct FateRecords {
     /// By client. Those that have died under an exception are left out.
     ends: BTreeMap<String, Result<(), String>>,
     /// Until when an exception applies to the clients of each member.
-    excused_until: BTreeMap<usize, Instant>,
+    excused_until: BTreeMap<(usize, Exception), Instant>,
     /// When each member has last answered a write.
     served_at: BTreeMap<usize, Instant>,
 }
@@ -110,8 +119,14 @@ impl Fates {
         if end.is_ok() && client.starts_with("call") {
             records.served_at.insert(member, net.now());
         }
-        if end.is_ok() || records.excused_until.get(&member).is_none_or(|until| *until < net.now())
-        {
+        let applies = |exception| {
+            records.excused_until.get(&(member, exception)).is_some_and(|until| *until >= net.now())
+        };
+        let is_excused = end.as_ref().is_err_and(|why| {
+            let is_compacted = why.message() == refusal::status(Refusal::Compacted).message();
+            applies(Exception::PeerServes) || applies(Exception::LongFault) && !is_compacted
+        });
+        if !is_excused {
             records.ends.insert(client, end.map_err(|why| why.message().to_owned()));
         }
     }
@@ -128,14 +143,17 @@ impl Fates {
             }
             let mut serving = self.lock().served_at.clone();
             serving.retain(|_, at| *at > faultless_at && now.since(*at) <= PROOF_OF_SERVICE);
-            let is_excused = |at: &usize| {
-                now.since(faultless_at) >= LONG_FAULT
-                    || hears_serving_peer(&faults, *at, members, now)
-                    || serving.keys().any(|peer| faults.link(*peer, *at).loss > 0)
-            };
-            self.lock()
-                .excused_until
-                .extend((0..members).filter(is_excused).map(|at| (at, now.after(AFTERMATH))));
+            let excused_until = &mut self.lock().excused_until;
+            for at in all {
+                if now.since(faultless_at) >= LONG_FAULT {
+                    excused_until.insert((at, Exception::LongFault), now.after(AFTERMATH));
+                }
+                if hears_serving_peer(&faults, at, members, now)
+                    || serving.keys().any(|peer| faults.link(*peer, at).loss > 0)
+                {
+                    excused_until.insert((at, Exception::PeerServes), now.after(AFTERMATH));
+                }
+            }
         }
     }
 

@@ -31,10 +31,14 @@ pub(super) async fn enable_auth(net: &WorldNet) -> Result<(), Status> {
 }
 
 pub(super) async fn log_in(connection: Connection, user: &str) -> Result<Connection, Status> {
+    let token = token_of(connection.clone(), user).await?;
+    Ok(connection.with_token(&token))
+}
+
+pub(super) async fn token_of(connection: Connection, user: &str) -> Result<String, Status> {
     let login = pb::AuthenticateRequest { name: user.into(), password: PASSWORD.into() };
-    let response =
-        AuthClient::with_origin(connection.clone(), origin()).authenticate(login).await?;
-    Ok(connection.with_token(&response.get_ref().token))
+    let response = AuthClient::with_origin(connection, origin()).authenticate(login).await?;
+    Ok(response.into_inner().token)
 }
 
 impl World {
