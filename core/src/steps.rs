@@ -25,7 +25,7 @@ impl<T> Steps<T> {
         F: Future<Output = T> + Send + Sync + 'static,
     {
         let memory = Arc::new(AtomicUsize::new(0));
-        let pace = Pace { left: STEP_KEYS, memory: Some(Arc::clone(&memory)) };
+        let pace = Pace { memory: Some(Arc::clone(&memory)), ..Pace::of(STEP_KEYS) };
         Steps { work: Box::pin(work(pace)), memory }
     }
 
@@ -61,8 +61,9 @@ impl<T> core::fmt::Debug for Steps<T> {
 }
 
 /// Runs work in one step.
-pub(crate) fn at_once<T>(work: impl AsyncFnOnce(&mut Pace) -> T) -> T {
-    let mut pace = Pace { left: usize::MAX, memory: None };
+#[doc(hidden)]
+pub fn at_once<T>(work: impl AsyncFnOnce(&mut Pace) -> T) -> T {
+    let mut pace = Pace::of(usize::MAX);
     match pin!(work(&mut pace)).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
         Poll::Pending => unreachable!("its step has no end"),
@@ -70,17 +71,25 @@ pub(crate) fn at_once<T>(work: impl AsyncFnOnce(&mut Pace) -> T) -> T {
 }
 
 /// Ends a step when it has done its share.
+#[doc(hidden)]
 #[derive(Debug)]
-pub(crate) struct Pace {
-    /// The keys that this step may still visit.
+pub struct Pace {
+    /// The keys that a step may visit, and those that are left for this one.
+    share: usize,
     left: usize,
-    /// `None` if there is only one step.
+    /// `None` if nobody asks.
     memory: Option<Arc<AtomicUsize>>,
 }
 
 impl Pace {
+    /// For work that its caller polls itself. After so many keys it is pending once, and wakes nobody.
+    #[must_use]
+    pub fn of(share: usize) -> Pace {
+        Pace { share, left: share, memory: None }
+    }
+
     /// Counts a key, of whose version so many bytes are read or written.
-    pub(crate) async fn visit(&mut self, bytes: usize) {
+    pub async fn visit(&mut self, bytes: usize) {
         self.left = self.left.saturating_sub(1 + bytes / STEP_BYTES_PER_KEY);
         if self.left == 0 {
             self.end_step().await;
@@ -105,7 +114,7 @@ impl Pace {
 
     /// Pauses until the next step, unless there is only one.
     pub(crate) async fn end_step(&mut self) {
-        if self.memory.is_none() {
+        if self.share == usize::MAX {
             return;
         }
         let mut has_paused = false;
@@ -114,6 +123,6 @@ impl Pace {
             false => Poll::Pending,
         })
         .await;
-        self.left = STEP_KEYS;
+        self.left = self.share;
     }
 }

@@ -12,6 +12,7 @@ use super::stream::WatchState;
 use super::{WatchResponse, stream::Watcher};
 use crate::command::Event;
 use crate::limits::WATCH_FAN_OUT_MAX;
+use crate::steps::Pace;
 use crate::types::Revision;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -35,7 +36,7 @@ impl Scanned {
 
 impl Hub {
     /// Runs one bounded step for unsynced watches.
-    pub(super) fn catch_up(&mut self) {
+    pub(super) async fn catch_up(&mut self, pace: &mut Pace) {
         self.scan_large_revision();
         let Some(lead) = self.next_stream() else { return };
         let (base, _) = *self.streams.get(lead).unsynced.first().expect("a ready stream is behind");
@@ -60,11 +61,13 @@ impl Hub {
         assert!(index.match_events(&events, usize::MAX), "nothing exceeds this limit");
         let header =
             if next > self.revision { HeaderRevision::OfStore } else { HeaderRevision::OfEvents };
-        let withheld = self.send_events(&mut index, &events, EventOrigin::History, header);
+        let withheld =
+            self.send_events(&mut index, &events, EventOrigin::History, header, pace).await;
         let withheld: BTreeMap<u32, i64> = withheld.into_iter().collect();
         for (from, slot) in members {
             let reached = withheld.get(&slot).copied().unwrap_or(from.max(next));
             self.advance(slot, from, reached);
+            pace.visit(0).await;
         }
     }
 

@@ -15,6 +15,7 @@ use super::{Delivery, HubInput, StreamId, Watch, WatchPermit, WatchResponse};
 use crate::command::{Event, Keys};
 use crate::limits::WATCH_FAN_OUT_MAX;
 use crate::output::Batch;
+use crate::steps::{Pace, at_once};
 use crate::types::Instant;
 use crate::view::View;
 use alloc::boxed::Box;
@@ -58,7 +59,7 @@ pub struct Hub {
     /// The revision of the view. Synced watches have received all events up to it.
     pub(super) revision: i64,
     pub(super) streams: Slab<OpenStream>,
-    slots: BTreeMap<StreamId, u32>,
+    pub(super) slots: BTreeMap<StreamId, u32>,
     pub(super) watchers: Slab<Watcher>,
     /// The number of unsynced watches of all streams.
     pub(super) behind: usize,
@@ -141,12 +142,18 @@ impl Hub {
 
     /// Runs due timers, processes one input, and runs one bounded step for unsynced watches.
     pub fn step(&mut self, now: Instant, input: HubInput) {
-        self.advance_time(now);
+        at_once(async |pace| self.step_at(pace, now, input).await);
+    }
+
+    /// Like [`step`](Hub::step). Whatever goes through many watches keeps to the pace, each watch counted as a key.
+    #[doc(hidden)]
+    pub async fn step_at(&mut self, pace: &mut Pace, now: Instant, input: HubInput) {
+        self.advance_time(now, pace).await;
         match input {
             HubInput::Tick => {}
             HubInput::Open { stream } => self.on_open(stream),
-            HubInput::Applied(batch) => self.on_applied(&batch),
-            HubInput::Close { stream } => self.with_stream(stream, Hub::on_close),
+            HubInput::Applied(batch) => self.on_applied(&batch, pace).await,
+            HubInput::Close { stream } => self.on_close(stream, pace).await,
             #[expect(deprecated, reason = "programs for released versions send it")]
             HubInput::Create { stream, watch } => {
                 self.with_stream(stream, |hub, slot| hub.on_create(slot, watch, None));
@@ -158,13 +165,13 @@ impl Hub {
                 let answer = WatchResponse::Canceled { compacted: 0, reason: String::new() };
                 self.with_stream(stream, |hub, slot| hub.cancel(slot, id, hub.revision, answer));
             }
-            HubInput::Progress { stream } => self.with_stream(stream, Hub::on_progress),
+            HubInput::Progress { stream } => self.on_progress(stream, pace).await,
             HubInput::Credit { stream, bytes } => self.with_stream(stream, |hub, slot| {
                 hub.streams.get_mut(slot).add_credit(bytes);
                 hub.update_ready(slot);
             }),
         }
-        self.finish_step();
+        self.finish_step(pace).await;
     }
 
     /// A step that creates a watch, which is canceled when its user loses the
@@ -176,9 +183,22 @@ impl Hub {
         watch: Watch,
         permit: WatchPermit,
     ) {
-        self.advance_time(now);
+        at_once(async |pace| self.create_permitted_at(pace, now, stream, watch, permit).await);
+    }
+
+    /// Like [`create_permitted`](Hub::create_permitted), at a [pace](Hub::step_at).
+    #[doc(hidden)]
+    pub async fn create_permitted_at(
+        &mut self,
+        pace: &mut Pace,
+        now: Instant,
+        stream: StreamId,
+        watch: Watch,
+        permit: WatchPermit,
+    ) {
+        self.advance_time(now, pace).await;
         self.with_stream(stream, |hub, slot| hub.on_create(slot, watch, Some(permit)));
-        self.finish_step();
+        self.finish_step(pace).await;
     }
 
     /// Passes over batches that were not sent, because they have no event for any watch: see
@@ -276,17 +296,17 @@ impl Hub {
         (self.streams.len(), self.watchers.len())
     }
 
-    fn advance_time(&mut self, now: Instant) {
+    async fn advance_time(&mut self, now: Instant, pace: &mut Pace) {
         assert!(now >= self.now, "time never goes back");
         self.now = now;
         self.states.expire(now, &self.readers);
-        self.run_timers();
-        self.cancel_suspended();
+        self.run_timers(pace).await;
+        self.cancel_suspended(pace).await;
     }
 
-    fn finish_step(&mut self) {
-        self.catch_up();
-        self.notify_polling_streams();
+    async fn finish_step(&mut self, pace: &mut Pace) {
+        self.catch_up(pace).await;
+        self.notify_polling_streams(pace).await;
         self.assert_counts();
     }
 
@@ -303,10 +323,12 @@ impl Hub {
         assert!(before.is_none(), "stream {id:?} is opened once");
     }
 
-    fn on_close(&mut self, slot: u32) {
+    async fn on_close(&mut self, id: StreamId, pace: &mut Pace) {
+        let Some(slot) = self.slots.remove(&id) else { return };
         let watches = mem::take(&mut self.streams.get_mut(slot).watches);
         for watcher in watches.into_values() {
             self.remove_watcher(watcher);
+            pace.visit(0).await;
         }
         self.ready.remove(&slot);
         self.close_window(slot);
@@ -314,8 +336,7 @@ impl Hub {
         if let Some(tick) = stream.next_tick {
             self.timers.remove(&(tick, slot));
         }
-        self.slots.remove(&stream.id);
-        self.queue.retain(|queued| queued.stream() != stream.id);
+        self.queue.retain(|queued| queued.stream() != id);
     }
 
     /// Creates a watch, with etcd's order of checks and error messages.
@@ -411,7 +432,7 @@ impl Hub {
         }
     }
 
-    fn on_applied(&mut self, batch: &Batch) {
+    async fn on_applied(&mut self, batch: &Batch, pace: &mut Pace) {
         if batch.view.index < self.view.index {
             return; // The hub was created with a newer state.
         }
@@ -420,70 +441,77 @@ impl Hub {
         self.states.advance(self.now, batch.view.kv.clone(), &self.readers);
         self.revision = self.view.kv.revision();
         assert!(self.revision >= before, "revisions never go back");
-        self.review_permits(&auth, before);
+        self.review_permits(&auth, before, pace).await;
         if self.revision > before {
-            self.send_batch(batch, before);
+            self.send_batch(batch, before, pace).await;
         }
         if self.view.kv.compacted() > kv.compacted() {
-            self.notify_overtaken();
+            self.notify_overtaken(pace).await;
         }
     }
 
     /// Sends the events after revision `before` to the synced watches. After a gap (an installed snapshot or a
     /// missed batch), all watches read the history instead. So do those for which the batch is too large.
-    fn send_batch(&mut self, batch: &Batch, before: i64) {
+    async fn send_batch(&mut self, batch: &Batch, before: i64, pace: &mut Pace) {
         // Every revision has an event, so if there is no gap, the last event has the revision of
         // the view.
         let last = batch.events.last().map(|event| event.revision.main);
         let last = last.max(batch.omitted().map(|omitted| omitted.revision));
         let gap = batch.before != before || last != Some(self.revision);
         if let Some(omitted) = batch.omitted().filter(|_| !mutant!(OmittedEventsLost)) {
-            self.make_unsynced_between(before + 1, &omitted.lowest, &omitted.highest);
+            self.make_unsynced_between(before + 1, &omitted.lowest, &omitted.highest, pace).await;
         }
-        let is_sent = (!gap || mutant!(GapUnnoticed))
-            && (self.send_to_synced(&batch.events)
-                || self
-                    .set_large_aside(&batch.events, before + 1)
-                    .is_some_and(|small| self.send_to_synced(&small)));
-        if !is_sent {
-            self.make_unsynced_where(before + 1, |_| true);
+        if !gap || mutant!(GapUnnoticed) {
+            if self.send_to_synced(&batch.events, pace).await {
+                return;
+            }
+            if let Some(small) = self.set_large_aside(&batch.events, before + 1, pace).await
+                && self.send_to_synced(&small, pace).await
+            {
+                return;
+            }
         }
+        self.make_unsynced_where(before + 1, |_| true, pace).await;
     }
 
     /// Sends events to the synced watches. Returns `false`, with nothing sent, if that is too much for a step.
-    fn send_to_synced(&mut self, events: &[Event]) -> bool {
+    async fn send_to_synced(&mut self, events: &[Event], pace: &mut Pace) -> bool {
         if !self.synced_watches.match_events(events, self.step_limit.unwrap_or(usize::MAX)) {
             return false;
         }
         let mut live = mem::take(&mut self.synced_watches);
-        let withheld =
-            self.send_events(&mut live, events, EventOrigin::Batch, HeaderRevision::OfEvents);
+        let withheld = self
+            .send_events(&mut live, events, EventOrigin::Batch, HeaderRevision::OfEvents, pace)
+            .await;
         self.synced_watches = live;
         for (watcher, from) in withheld {
             self.make_unsynced(watcher, from);
+            pace.visit(0).await;
         }
         true
     }
 
     /// Sends events to the watches of an index that has matched them. Returns the watches that could not
     /// receive all of them, for lack of credit or of time, each with the first missed revision.
-    pub(super) fn send_events(
+    pub(super) async fn send_events(
         &mut self,
         index: &mut WatchIndex,
         events: &[Event],
         origin: EventOrigin,
         header: HeaderRevision,
+        pace: &mut Pace,
     ) -> Vec<(u32, i64)> {
         let mut withheld = Vec::new();
         let mut shared: BTreeMap<(i64, SplitOptions), Vec<EventBatch>> = BTreeMap::new();
         let bounds = self.config;
         // Each start revision within the events needs a copy of its own.
         let mut copies_left = WATCH_FAN_OUT_MAX;
-        index.drain_matches(|touched| {
+        for touched in index.matches() {
             shared.clear();
             let revision_of = |hit: usize| events[touched.hits[hit] as usize].revision.main;
             let (first, last) = (revision_of(0), revision_of(touched.hits.len() - 1));
             for slot in touched.watches {
+                pace.visit(0).await;
                 let watcher = self.watchers.get(*slot);
                 let (from, cut) =
                     (watcher.next_revision().max(first), SplitOptions::of(&watcher.watch));
@@ -503,7 +531,8 @@ impl Hub {
                     withheld.push((*slot, from));
                 }
             }
-        });
+        }
+        index.clear_matches();
         withheld
     }
 
@@ -550,15 +579,22 @@ impl Hub {
     }
 
     /// Makes some of the synced watches unsynced from revision `from` on.
-    pub(super) fn make_unsynced_where(&mut self, from: i64, is_chosen: impl Fn(&Watcher) -> bool) {
-        let live = |watcher: &Watcher| matches!(watcher.sync_state, WatchState::Synced(_));
-        let all = self.watchers.iter().filter(|(_, watcher)| live(watcher) && is_chosen(watcher));
-        let all: Vec<_> = all.map(|(slot, watcher)| (slot, watcher.start.max(from))).collect();
-        for (slot, from) in all {
+    pub(super) async fn make_unsynced_where(
+        &mut self,
+        from: i64,
+        is_chosen: impl Fn(&Watcher) -> bool,
+        pace: &mut Pace,
+    ) {
+        let mut next = 0;
+        while let Some(slot) = self.watchers.next_from(next) {
+            let watcher = self.watchers.get(slot);
             // A watch that starts at a later revision has missed nothing.
-            if from <= self.revision {
+            let from = watcher.start.max(from);
+            if watcher.is_synced() && is_chosen(watcher) && from <= self.revision {
                 self.make_unsynced(slot, from);
             }
+            next = slot + 1;
+            pace.visit(0).await;
         }
     }
 

@@ -86,7 +86,7 @@ impl WatchIndex {
         groups
     }
 
-    /// Finds the matching groups for each event. [`drain_matches`](WatchIndex::drain_matches) must
+    /// Finds the matching groups for each event. [`clear_matches`](WatchIndex::clear_matches) must
     /// follow before the next events. Returns `false`, with nothing found, if the events and their
     /// matches are more than `limit` together.
     #[must_use]
@@ -112,16 +112,22 @@ impl WatchIndex {
             self.ranges.find_containing(&event.key, &mut hit);
         }
         if work > limit {
-            self.drain_matches(|_| {});
+            self.clear_matches();
         }
         work <= limit
     }
 
-    /// Passes on every group with matching events, in the order of their first match.
-    pub(super) fn drain_matches(&mut self, mut each: impl FnMut(MatchedInterest<'_>)) {
+    /// The groups with matching events, in the order of their first match.
+    pub(super) fn matches(&self) -> impl Iterator<Item = MatchedInterest<'_>> {
+        self.matched_interests.iter().map(|slot| {
+            let Interest { keys, watches, hits } = self.interests.get(*slot);
+            MatchedInterest { keys, watches, hits }
+        })
+    }
+
+    pub(super) fn clear_matches(&mut self) {
         for slot in self.matched_interests.drain(..) {
-            let Interest { keys, watches, hits } = self.interests.get_mut(slot);
-            each(MatchedInterest { keys, watches, hits });
+            let hits = &mut self.interests.get_mut(slot).hits;
             hits.clear();
             hits.shrink_to(HITS_KEPT);
         }

@@ -10,6 +10,7 @@ use super::stored::{EventFilter, EventSpan, EventsSize, StoredDelivery, without_
 use super::stream::{WatchState, Watcher};
 use crate::command::{Event, Keys};
 use crate::mvcc::KvView;
+use crate::steps::Pace;
 use crate::types::Revision;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -64,7 +65,12 @@ impl Hub {
 
     /// Lets the watches that the large revisions of a batch may concern read it from the history. Returns
     /// the events of the other revisions, unless they are too many as well.
-    pub(super) fn set_large_aside(&mut self, events: &[Event], from: i64) -> Option<Vec<Event>> {
+    pub(super) async fn set_large_aside(
+        &mut self,
+        events: &[Event],
+        from: i64,
+        pace: &mut Pace,
+    ) -> Option<Vec<Event>> {
         let (mut small, mut bounds, mut rest) = (Vec::new(), None, events);
         while let Some(first) = rest.first() {
             let len = rest.partition_point(|event| event.revision.main == first.revision.main);
@@ -81,16 +87,23 @@ impl Hub {
             }
         }
         let (lowest, highest) = bounds?;
-        self.make_unsynced_between(from, lowest, highest);
+        self.make_unsynced_between(from, lowest, highest, pace).await;
         Some(small)
     }
 
     /// Lets the watches that may have a key within these bounds read the history from a revision on.
-    pub(super) fn make_unsynced_between(&mut self, from: i64, lowest: &[u8], highest: &[u8]) {
-        self.make_unsynced_where(from, |watcher| {
+    pub(super) async fn make_unsynced_between(
+        &mut self,
+        from: i64,
+        lowest: &[u8],
+        highest: &[u8],
+        pace: &mut Pace,
+    ) {
+        let is_concerned = |watcher: &Watcher| {
             let keys = keys_of(watcher);
             keys.contain(lowest) || (lowest..=highest).contains(&keys.start())
-        });
+        };
+        self.make_unsynced_where(from, is_concerned, pace).await;
     }
 
     /// Begins a scan for the watches that need this revision next, unless another one runs.

@@ -9,6 +9,7 @@ use super::hub::Hub;
 use super::stream::{WatchState, Watcher};
 use crate::auth::{Auth, Identity};
 use crate::command::Keys;
+use crate::steps::Pace;
 use crate::types::Index;
 use crate::view::View;
 use alloc::boxed::Box;
@@ -117,22 +118,24 @@ fn password_hash<'a>(auth: &'a Auth, user: &str) -> Option<&'a Bytes> {
 
 impl Hub {
     /// Checks all permits if users or roles have changed since `before`. Synced watches have all events up to `sent`.
-    pub(super) fn review_permits(&mut self, before: &Auth, sent: i64) {
+    pub(super) async fn review_permits(&mut self, before: &Auth, sent: i64, pace: &mut Pace) {
         let version = |auth: &Auth| (auth.revision(), auth.is_enabled());
         if version(before) == version(&self.view.auth) || mutant!(WatchOutlivesUser) {
             return;
         }
-        let checked: Vec<_> =
-            self.watchers.iter().map(|(slot, it)| (slot, it.check_permit(&self.view))).collect();
         // A client that logs in again resumes all watches of its stream, and loses those that are still denied.
-        let waiting_streams: BTreeSet<u32> = checked
-            .iter()
-            .filter(|(_, verdict)| *verdict == Err(PermitLoss::Permission))
-            .map(|(slot, _)| self.watchers.get(*slot))
-            .filter(|watcher| watcher.sync_state != WatchState::EndedByCompaction)
-            .map(|watcher| watcher.stream)
-            .collect();
+        let (mut checked, mut waiting_streams) = (Vec::new(), BTreeSet::new());
+        for (slot, watcher) in self.watchers.iter() {
+            let verdict = watcher.check_permit(&self.view);
+            let has_ended = watcher.sync_state == WatchState::EndedByCompaction;
+            if verdict == Err(PermitLoss::Permission) && !has_ended {
+                waiting_streams.insert(watcher.stream);
+            }
+            checked.push((slot, verdict));
+            pace.visit(0).await;
+        }
         for (slot, verdict) in checked {
+            pace.visit(0).await;
             let watcher = self.watchers.get(slot);
             let (from, is_suspended) = match watcher.sync_state {
                 WatchState::Synced(_) => (watcher.start.max(sent + 1), false),
@@ -164,13 +167,14 @@ impl Hub {
     }
 
     /// Ends the watches whose permission has not returned, and those that have waited for them.
-    pub(super) fn cancel_suspended(&mut self) {
+    pub(super) async fn cancel_suspended(&mut self, pace: &mut Pace) {
         while let Some(&(until, slot)) = self.suspended.first()
             && until <= self.now
         {
             let watcher = self.watchers.get(slot);
             let needs_login = watcher.check_permit(&self.view) == Err(PermitLoss::Credentials);
             self.deny(slot, watcher.next_revision(), if needs_login { LOGGED_OUT } else { DENIED });
+            pace.visit(0).await;
         }
     }
 

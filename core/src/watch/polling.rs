@@ -10,6 +10,7 @@
 
 use super::WatchResponse;
 use super::hub::Hub;
+use crate::steps::Pace;
 use crate::types::Instant;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -89,20 +90,21 @@ impl Hub {
     }
 
     /// Sends the notifications that are due in open windows.
-    pub(super) fn notify_polling_streams(&mut self) {
+    pub(super) async fn notify_polling_streams(&mut self, pace: &mut Pace) {
         while let Some(&(end, slot)) = self.windows.paused.first()
             && end <= self.now
         {
             self.windows.paused.pop_first();
             let window = self.streams.get(slot).polling.window.expect("only an open window pauses");
             self.windows.awaiting_revision.insert((window.revision, slot));
+            pace.visit(0).await;
         }
         while let Some(&(revision, slot)) = self.windows.awaiting_revision.first()
             && revision < self.revision
         {
             self.close_window(slot);
             if self.streams.get(slot).polling.has_requested_within(WINDOW, self.now) {
-                self.notify_of_new_revision(slot);
+                self.notify_of_new_revision(slot, pace).await;
                 self.begin_pause(slot);
             }
         }
@@ -128,9 +130,10 @@ impl Hub {
     }
 
     /// Notifies the stream's watches that have opted in, unless an event has told them the revision.
-    fn notify_of_new_revision(&mut self, slot: u32) {
+    async fn notify_of_new_revision(&mut self, slot: u32, pace: &mut Pace) {
         let watches: Vec<_> = self.streams.get(slot).watches.values().copied().collect();
         for watch in watches {
+            pace.visit(0).await;
             let watcher = self.watchers.get(watch);
             if mutant!(PolledProgressAhead) && watcher.start <= self.revision {
                 self.respond(slot, watcher.id, self.revision, WatchResponse::Progress);

@@ -3,6 +3,7 @@
 use super::hub::{Hub, NO_WATCH};
 use super::stream::{WatchState, Watcher};
 use super::{StreamId, WatchResponse};
+use crate::steps::Pace;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -10,13 +11,20 @@ impl Hub {
     /// Sends one progress notification for the whole stream if it has watches and all of them are
     /// synced; otherwise nothing. As in etcd, a watch that a compaction ended prevents it until the
     /// client cancels that watch. Without credit, the notification is dropped.
-    pub(super) fn on_progress(&mut self, slot: u32) {
+    pub(super) async fn on_progress(&mut self, id: StreamId, pace: &mut Pace) {
+        let Some(&slot) = self.slots.get(&id) else { return };
         self.record_progress_request(slot);
         let stream = self.streams.get(slot);
-        // A client resumes after the answer's revision, which must not take it to before a watch's start.
-        let mut watchers = stream.watches.values().map(|watch| self.watchers.get(*watch));
-        let all = watchers.all(|it| it.is_synced() && it.watch.start <= self.revision + 1);
-        if (all || mutant!(ProgressAhead)) && !stream.watches.is_empty() && stream.has_credit() {
+        for watch in stream.watches.values() {
+            let watcher = self.watchers.get(*watch);
+            // A client resumes after the answer's revision, which must not take it to before a watch's start.
+            let is_ready = watcher.is_synced() && watcher.watch.start <= self.revision + 1;
+            if !is_ready && !mutant!(ProgressAhead) {
+                return;
+            }
+            pace.visit(0).await;
+        }
+        if !stream.watches.is_empty() && stream.has_credit() {
             self.respond(slot, NO_WATCH, self.revision, WatchResponse::Progress);
         }
     }
@@ -58,7 +66,7 @@ impl Hub {
         }
     }
 
-    pub(super) fn run_timers(&mut self) {
+    pub(super) async fn run_timers(&mut self, pace: &mut Pace) {
         while let Some((at, slot)) = self.timers.first().copied() {
             if at > self.now {
                 return;
@@ -66,7 +74,7 @@ impl Hub {
             self.timers.pop_first();
             self.streams.get_mut(slot).next_tick = None;
             if self.streams.get(slot).progress_watches > 0 {
-                self.on_progress_tick(slot);
+                self.on_progress_tick(slot, pace).await;
                 self.set_timer(slot);
             }
         }
@@ -74,9 +82,14 @@ impl Hub {
 
     /// Sends a progress notification to each watch that requested them, is synced, and has received
     /// nothing since the last tick.
-    fn on_progress_tick(&mut self, slot: u32) {
-        let watches: Vec<_> = self.streams.get(slot).watches.values().copied().collect();
+    async fn on_progress_tick(&mut self, slot: u32, pace: &mut Pace) {
+        let mut watches = Vec::new();
+        for watch in self.streams.get(slot).watches.values() {
+            watches.push(*watch);
+            pace.visit(0).await;
+        }
         for watch in watches {
+            pace.visit(0).await;
             let watcher = self.watchers.get_mut(watch);
             let eventful = mem::replace(&mut watcher.eventful, false);
             if watcher.watch.progress && !eventful {
@@ -87,12 +100,15 @@ impl Hub {
 
     /// After a compaction, notifies the watches that have missed nothing, but could not resume from the last
     /// revision that they were told.
-    pub(super) fn notify_overtaken(&mut self) {
-        let compacted = self.view.kv.compacted();
-        let overtaken =
-            self.watchers.iter().filter(|(_, it)| it.watch.progress && it.reported < compacted);
-        for watch in overtaken.map(|(watch, _)| watch).collect::<Vec<_>>() {
-            self.notify(watch);
+    pub(super) async fn notify_overtaken(&mut self, pace: &mut Pace) {
+        let (compacted, mut next) = (self.view.kv.compacted(), 0);
+        while let Some(watch) = self.watchers.next_from(next) {
+            let watcher = self.watchers.get(watch);
+            if watcher.watch.progress && watcher.reported < compacted {
+                self.notify(watch);
+            }
+            next = watch + 1;
+            pace.visit(0).await;
         }
     }
 
@@ -107,7 +123,7 @@ impl Hub {
 }
 
 impl Watcher {
-    fn is_synced(&self) -> bool {
+    pub(super) fn is_synced(&self) -> bool {
         matches!(self.sync_state, WatchState::Synced(_))
     }
 }

@@ -101,9 +101,10 @@ impl Router {
         if !self.index.match_events(events, WATCH_STEP_MAX) {
             return self.hubs().for_each(each);
         }
-        self.index.drain_matches(|matched| {
-            matched.watches.iter().for_each(|slot| each(self.routes.get(*slot).hub));
-        });
+        for slot in self.index.matches().flat_map(|matched| matched.watches) {
+            each(self.routes.get(*slot).hub);
+        }
+        self.index.clear_matches();
     }
 }
 

@@ -46,6 +46,12 @@ impl<T> Slab<T> {
         self.slots.len() - self.free.len()
     }
 
+    /// The first used number from this one on. With it, a loop can change the slab as it goes.
+    pub(super) fn next_from(&self, slot: u32) -> Option<u32> {
+        let unused = self.slots.get(slot as usize..)?.iter().position(Option::is_some)?;
+        Some(slot + unused as u32)
+    }
+
     /// All values with their numbers, in ascending order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
         self.slots.iter().zip(0..).filter_map(|(value, slot)| Some((slot, value.as_ref()?)))

@@ -4,6 +4,7 @@
 mod auth;
 mod holding;
 mod lease;
+mod many_watches;
 mod mvcc;
 mod raft;
 mod script;

@@ -15,16 +15,19 @@ use crate::telemetry::metrics::{HubCounts, Metrics, events};
 use keel_core::Instant;
 use keel_core::limits::WATCH_STEP_MAX;
 use keel_core::output::Batch;
+use keel_core::steps::{Pace, at_once};
 use keel_core::watch::{
     Counts, Coverage, Delivery, Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit,
     WatchResponse,
 };
+use keel_host::yield_to_sockets;
 use keel_wire::messages::health::CANNOT_SERVE;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use tokio::sync::mpsc;
 
 mod mailbox;
@@ -316,6 +319,31 @@ impl HubRunner {
 
     /// Processes one call; [`settle`](HubRunner::settle) then delivers the responses.
     pub fn turn(&mut self, now: Instant, call: HubCall) {
+        at_once(async |pace| self.turn_at(pace, now, call).await);
+    }
+
+    /// Like [`turn`](HubRunner::turn) and then [`settle`](HubRunner::settle). The thread's other tasks and its sockets
+    /// get their turn whenever a step of the pace ends.
+    pub(crate) async fn serve(
+        &mut self,
+        pace: &mut Pace,
+        now: Instant,
+        call: HubCall,
+    ) -> Option<Instant> {
+        let mut work = pin!(async {
+            self.turn_at(pace, now, call).await;
+            self.settle_at(pace).await
+        });
+        loop {
+            let step = work.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+            match step {
+                Poll::Ready(due) => return due,
+                Poll::Pending => yield_to_sockets().await,
+            }
+        }
+    }
+
+    async fn turn_at(&mut self, pace: &mut Pace, now: Instant, call: HubCall) {
         let input = match call {
             HubCall::Tick => {
                 self.give_way_if_demanded();
@@ -343,12 +371,15 @@ impl HubRunner {
                 self.streams.insert(stream, answers);
                 let begin =
                     || Hub::new(self.config, self.handle.latest()).with_step_limit(WATCH_STEP_MAX);
-                self.hub.get_or_insert_with(begin).step(now, HubInput::Open { stream });
+                self.hub
+                    .get_or_insert_with(begin)
+                    .step_at(pace, now, HubInput::Open { stream })
+                    .await;
                 HubInput::Credit { stream, bytes: WINDOW }
             }
             HubCall::Create(stream, watch, permit) => {
                 if let Some(hub) = &mut self.hub {
-                    hub.create_permitted(now, stream, watch, permit);
+                    hub.create_permitted_at(pace, now, stream, watch, permit).await;
                 }
                 return;
             }
@@ -364,14 +395,20 @@ impl HubRunner {
             }
         };
         if let Some(hub) = &mut self.hub {
-            hub.step(now, input);
+            hub.step_at(pace, now, input).await;
         }
     }
 
     /// Delivers all responses. Returns when the next [`HubCall::Tick`] is due at the latest.
     pub fn settle(&mut self) -> Option<Instant> {
-        let events_sent =
-            self.hub.as_mut().map_or(0, |hub| deliver(hub, &self.streams, &self.states));
+        at_once(async |pace| self.settle_at(pace).await)
+    }
+
+    async fn settle_at(&mut self, pace: &mut Pace) -> Option<Instant> {
+        let events_sent = match &mut self.hub {
+            Some(hub) => deliver(hub, &self.streams, &self.states, pace).await,
+            None => 0,
+        };
         if let Some(counts) = &mut self.counts {
             counts.update_counts(
                 self.hub.as_ref().map_or(Counts::default(), Hub::counts),
@@ -415,13 +452,15 @@ impl HubRunner {
 }
 
 /// Moves all responses of a hub into the mailboxes. Returns the number of their events.
-fn deliver(
+async fn deliver(
     hub: &mut Hub,
     streams: &BTreeMap<StreamId, MailboxSender>,
     states: &SharedStates,
+    pace: &mut Pace,
 ) -> usize {
     let mut events_sent = 0;
     loop {
+        pace.visit(0).await;
         let mut found = None;
         let has_room = |delivery: &Delivery| {
             found = streams.get(&delivery.stream);
@@ -474,7 +513,6 @@ pub(crate) mod tests {
     use keel_core::mvcc::Store;
     use keel_core::{Index, NodeId, Status, Term, View};
     use proptest::prelude::*;
-    use std::task::Waker;
 
     /// The driver and the clients of one hub, in any order that threads can cause.
     struct Interleaving {

@@ -19,7 +19,7 @@ pub(super) async fn run(
     mut budget: LoopBudget,
     stop: Stop,
     mut calls: mpsc::UnboundedReceiver<HubCall>,
-    mut turn: impl FnMut(Instant, HubCall) -> Option<Instant>,
+    mut turn: impl AsyncFnMut(Instant, HubCall) -> Option<Instant>,
 ) {
     let mut stop = pin!(stop.triggered());
     loop {
@@ -32,7 +32,7 @@ pub(super) async fn run(
             },
             () = timer.due() => HubCall::Tick,
         };
-        timer.set(turn(time.now(), call));
+        timer.set(turn(time.now(), call).await);
         budget.spend().await;
     }
 }
@@ -75,7 +75,7 @@ mod tests {
             sender.send(HubCall::Input(input)).expect("the hub is there");
         }
         let (stop, seen) = (Stop::new(), Cell::new((0, 0)));
-        let turn = |at, call| {
+        let turn = async |at, call| {
             let (calls, ticked) = seen.get();
             seen.set(match call {
                 HubCall::Tick => (calls, ticked + 1),

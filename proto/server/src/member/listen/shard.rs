@@ -12,6 +12,7 @@ use crate::member::runtime::{ServerRuntime, Socket, loop_budget};
 use crate::{Handle, HubCall, HubRunner, Services, api};
 use futures_util::future::OptionFuture;
 use keel_core::limits::GRPC_OVERHEAD_BYTES;
+use keel_core::steps::Pace;
 use keel_core::{Order, watch};
 use keel_host::{Failure, Logger, Stop, TaskGuard, Time};
 use keel_transport::balancer::ShardConnections;
@@ -28,6 +29,8 @@ const FINAL_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Calls after which a hub yields to the thread's other tasks.
 const HUB_CALLS_PER_YIELD: usize = 64;
+/// Watches and responses after which it does, also within a call: about a millisecond.
+const HUB_WATCHES_PER_YIELD: usize = 4096;
 
 /// Called when the server is ready.
 pub type Ready = Box<dyn FnOnce() + Send>;
@@ -112,10 +115,8 @@ impl<R: ServerRuntime> Shard<R> {
             let (time, timer, stop, calls) =
                 (time.clone(), host.timer(), stop.clone(), self.hub_calls);
             async move {
-                let turn = |now, call| {
-                    hub.turn(now, call);
-                    hub.settle()
-                };
+                let mut pace = Pace::of(HUB_WATCHES_PER_YIELD);
+                let turn = async |now, call| hub.serve(&mut pace, now, call).await;
                 hub::run(time, timer, loop_budget::<R>(HUB_CALLS_PER_YIELD), stop, calls, turn)
                     .await;
                 hub.finish();
