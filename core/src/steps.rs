@@ -29,6 +29,14 @@ impl<T> Steps<T> {
         Steps { work: Box::pin(work(pace)), memory }
     }
 
+    /// The same work with another result.
+    pub(crate) fn map<U>(self, then: impl FnOnce(T) -> U + Send + Sync + 'static) -> Steps<U>
+    where
+        T: 'static,
+    {
+        Steps { work: Box::pin(async move { then(self.work.await) }), memory: self.memory }
+    }
+
     /// Runs one step. Returns the result after the last one, which no further step may follow.
     pub fn step(&mut self) -> Option<T> {
         match self.work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {

@@ -4,6 +4,9 @@ use super::request::{Denial, Request};
 use super::{Auth, ROOT};
 use crate::command::{Command, Delete, Keys, Op, Put, Txn};
 use crate::lease::Lessor;
+use crate::limits::STEP_KEYS;
+use crate::mvcc::LeasedKeys;
+use crate::steps::Pace;
 use crate::types::LeaseId;
 use alloc::string::String;
 use bytes::Bytes;
@@ -111,20 +114,41 @@ impl Auth {
         what: Use,
         leases: &Lessor,
     ) -> Result<(), Denial> {
-        let by = by.unwrap_or(&ANONYMOUS);
-        if !self.is_enabled() || self.permit_root(by).is_ok() {
-            return Ok(());
-        }
-        if *by == ANONYMOUS {
-            return Err(Denial::NoUserName);
-        }
-        let read =
-            |lease| leases.keys(lease).try_for_each(|key| self.permit_read(by, &single_key(key)));
+        let Some(by) = self.user_to_check(by)? else { return Ok(()) };
         match what {
             Use::Renew(lease) => self.permit_lease(by, lease, leases),
-            Use::Keys(lease) => read(lease),
-            Use::List => leases.ids().try_for_each(read),
+            Use::Keys(lease) => {
+                leases.keys(lease).try_for_each(|key| self.permit_read(by, &single_key(key)))
+            }
+            Use::List => unreachable!("a list is checked in steps"),
         }
+    }
+
+    /// Checks [`Use::List`], which needs the permission to read the keys of all leases.
+    pub(crate) async fn permit_list(
+        &self,
+        by: Option<&Identity>,
+        keys: &LeasedKeys,
+        pace: &mut Pace,
+    ) -> Result<(), Denial> {
+        /// A check costs about a quarter of a visit to a version.
+        const KEYS_PER_STEP: usize = 4 * STEP_KEYS;
+        let Some(by) = self.user_to_check(by)? else { return Ok(()) };
+        for (key, nth) in keys.all().zip(1_usize..) {
+            self.permit_read(by, &single_key(key))?;
+            if nth.is_multiple_of(KEYS_PER_STEP) {
+                pace.end_step().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` if the caller may use all leases.
+    fn user_to_check<'a>(&self, by: Option<&'a Identity>) -> Result<Option<&'a Identity>, Denial> {
+        if !self.is_enabled() || self.permit_root(by.unwrap_or(&ANONYMOUS)).is_ok() {
+            return Ok(None);
+        }
+        by.filter(|by| **by != ANONYMOUS).map(Some).ok_or(Denial::NoUserName)
     }
 
     fn permit_put(&self, by: &Identity, put: &Put, leases: &Lessor) -> Result<(), Denial> {

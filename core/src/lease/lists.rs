@@ -88,7 +88,7 @@ impl Lessor {
     pub fn life(&self, now: Instant, id: LeaseId, keys: bool) -> Option<LeaseLife> {
         let lease = self.leases.get(&id)?;
         let keys = if keys { self.keys(id).cloned().collect() } else { Vec::new() };
-        let remaining = self.seconds_left(now, lease);
+        let remaining = self.seconds_left(now, id, lease);
         Some(LeaseLife { lease: id, granted: lease.ttl, remaining, keys })
     }
 

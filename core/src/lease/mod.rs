@@ -233,6 +233,11 @@ impl Lessor {
         self.attached.take(id)
     }
 
+    /// The keys that the leases have now, for later steps.
+    pub(crate) fn share_keys(&self) -> LeasedKeys {
+        self.attached.clone()
+    }
+
     pub(crate) fn into_keys(self) -> LeasedKeys {
         self.attached
     }

@@ -33,7 +33,7 @@ pub(super) struct Promotion {
     sorted: PagedMap<(i64, LeaseId), ()>,
     /// `None` if all leases can be revoked within a second.
     spread: Option<Spread>,
-    /// The expiries that the predecessor knew: counted from when, and how long.
+    /// The expiries that the predecessor knew: counted from when, and how long, by id.
     handed: (Instant, Vec<(LeaseId, Duration)>),
 }
 
@@ -44,6 +44,12 @@ impl Promotion {
     pub(super) fn expiry_of(&self, lease: &Lease) -> Instant {
         let own = if mutant!(PromotionGivesNoTime) { 0 } else { lease.effective_ttl() };
         self.at.after(self.extend).after(ttl_duration(own))
+    }
+
+    /// The expiry that the predecessor knew, until it has been applied.
+    pub(super) fn handed_expiry(&self, id: LeaseId) -> Option<Instant> {
+        let (start, handed) = &self.handed;
+        Some(start.after(handed[handed.binary_search_by_key(&id, |(id, _)| *id).ok()?].1))
     }
 
     pub(super) fn is_finished(&self) -> bool {
@@ -179,5 +185,29 @@ impl Lessor {
             timers.set_expiry(id, lease, expiry);
         }
         Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_is_never_said_to_outlive_what_was_handed_over() {
+        let (mut lessor, now) = (Lessor::new(1, false), Instant(0));
+        let ids = (1..=3000).map(LeaseId);
+        for id in ids.clone() {
+            lessor.grant(now, id, 60).expect("it is new");
+        }
+        lessor.begin_promotion(now, Duration::from_secs(1));
+        lessor.inherit(now, ids.map(|id| (id, Duration::from_secs(2))).collect());
+        lessor.renew(now, LeaseId(2));
+        assert!(lessor.is_promoting());
+        for _ in 0..30 {
+            let left = [1, 2, 3000].map(|id| lessor.life(now, LeaseId(id), false));
+            assert_eq!(left.map(|life| life.map(|it| it.remaining)), [Some(2), Some(61), Some(2)]);
+            lessor.continue_promotion();
+        }
+        assert!(!lessor.is_promoting());
     }
 }

@@ -139,12 +139,16 @@ impl Lessor {
     }
 
     /// Whole seconds until a lease expires, truncated towards zero.
-    pub(super) fn seconds_left(&self, now: Instant, lease: &Lease) -> i64 {
+    pub(super) fn seconds_left(&self, now: Instant, id: LeaseId, lease: &Lease) -> i64 {
         let Some(timers) = &self.timers else { return FOREVER_SECONDS };
         let (now, promotion) = (timers.lease_time(now), &timers.promotion);
         let expiry = lease.countdown.expiry_in(promotion.number);
         // Without a timer, the lease can still be renewed.
         let expiry = expiry.unwrap_or_else(|| promotion.expiry_of(lease).max(now));
+        // A promotion in progress may still shorten it, and a client must not count on more.
+        let is_renewed = timers.runs_for(lease) && !lease.countdown.is_inherited;
+        let handed = promotion.handed_expiry(id).filter(|_| !is_renewed);
+        let expiry = handed.map_or(expiry, |handed| handed.min(expiry));
         let seconds = |span: Duration| i64::try_from(span.as_secs()).unwrap_or(i64::MAX);
         seconds(expiry.since(now)) - seconds(now.since(expiry))
     }

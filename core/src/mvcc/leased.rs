@@ -31,12 +31,24 @@ impl KeysOfLease {
         }
     }
 
+    fn iter(&self) -> impl Iterator<Item = &Bytes> {
+        let (one, many) = match self {
+            KeysOfLease::One(key) => (Some(key), None),
+            KeysOfLease::Many(keys) => (None, Some(keys.iter())),
+        };
+        one.into_iter().chain(many.into_iter().flatten().map(key_of))
+    }
+
     fn into_set(self) -> KeySet {
         match self {
             KeysOfLease::One(key) => KeySet::from_iter([(key, ())]),
             KeysOfLease::Many(keys) => *keys,
         }
     }
+}
+
+fn key_of((key, ()): &(Bytes, ())) -> &Bytes {
+    key
 }
 
 impl LeasedKeys {
@@ -77,13 +89,12 @@ impl LeasedKeys {
 
     /// The keys of a lease, ascending.
     pub(crate) fn of(&self, lease: LeaseId) -> impl Iterator<Item = &Bytes> {
-        let (one, many) = match self.0.get(&lease) {
-            Some(KeysOfLease::One(key)) => (Some(key), None),
-            Some(KeysOfLease::Many(keys)) => (None, Some(keys)),
-            None => (None, None),
-        };
-        let many = many.into_iter().flat_map(|keys| keys.iter().map(|(key, ())| key));
-        one.into_iter().chain(many)
+        self.0.get(&lease).into_iter().flat_map(KeysOfLease::iter)
+    }
+
+    /// The keys of all leases.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Bytes> {
+        self.0.iter().flat_map(|(_, keys)| keys.iter())
     }
 
     /// The keys that a lease has now, for later steps.

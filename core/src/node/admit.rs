@@ -2,10 +2,10 @@
 
 use super::Node;
 use super::lease_waiters::LinearizableRequest;
-use super::long_work::{List, StateUse};
+use super::long_work::LongRequest;
 use super::quota;
 use super::reads::{Purpose, ReadWaiter};
-use crate::auth::Request;
+use crate::auth::{Request, Use};
 use crate::command::{Command, Refusal, Reply};
 use crate::entry::{Payload, Proposal};
 use crate::input::{Input, Order};
@@ -157,14 +157,17 @@ impl Node {
                 self.lease_waiters
                     .wait_for_committed(ticket, LinearizableRequest::TimeToLive { lease, keys });
             }
-            Order::Leases => self.make_list(ticket, List::Leases),
-            Order::Export => self.copy_state(StateUse::Export(ticket)),
+            Order::Leases => self.answer_in_steps(ticket, LongRequest::Leases),
+            Order::Export => self.answer_in_steps(ticket, LongRequest::Export),
             Order::MoveLeader { .. } | Order::HandOver => self.admit_transfer(ticket, &order),
             Order::Checkpoint => {
                 self.checkpoints.force(ticket, self.state.index());
                 self.checkpoint_if_due();
             }
             Order::Room { bytes } if self.lacks_space(bytes) => self.raise_no_space(Some(ticket)),
+            Order::Permit { by, what: Use::List } => {
+                self.answer_in_steps(ticket, LongRequest::PermitList(by))
+            }
             Order::Permit { .. } if self.state.is_revoking() => {
                 self.lease_waiters.hold_order(ticket, order)
             }
@@ -204,7 +207,7 @@ impl Node {
         if !self.knows_lease_times() {
             self.send_reply(ticket, Err(Refusal::NotLeader));
         } else if keys && lessor.count_keys(lease) > SMALL_REQUEST_KEYS {
-            self.make_list(ticket, List::KeysOf(lease));
+            self.answer_in_steps(ticket, LongRequest::KeysOf(lease));
         } else {
             self.send_reply(ticket, Ok(Reply::TimeToLive(lessor.life(self.now, lease, keys))));
         }

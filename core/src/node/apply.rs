@@ -76,6 +76,7 @@ impl Node {
             // What cannot run beside a large write gets its turn between two.
             if self.maintenance.is_owed_steps()
                 || self.lease_waiters.has_answerable(self.state.index())
+                || self.long_work.has_next_request()
             {
                 return None;
             }

@@ -7,7 +7,6 @@ use crate::command::{Command, Reply};
 use crate::entry::{Entry, HardState};
 use crate::limits::{APPLY_MAX, COMPACT_MAX, SMALL_REQUEST_KEYS};
 use crate::note::Note;
-use crate::output::Output;
 use crate::storage::state::Checkpoint;
 use crate::types::{Index, Mark, Ticket};
 use alloc::sync::Arc;
@@ -30,10 +29,7 @@ impl Node {
         let has_ended = self.maintenance.defragment_step(&mut self.state, &mut self.outbox);
         // A checkpoint rewrites the files. A member that has applied no entry has no state to store.
         if has_ended && self.state.index() > Index(0) {
-            if rewrites_files {
-                self.outbox.push(Output::Defragment);
-            }
-            self.checkpoint_now();
+            self.checkpoint_now(rewrites_files);
         }
     }
 
@@ -80,7 +76,7 @@ impl Node {
     /// Starts a checkpoint however little has changed, unless one is under way.
     pub(super) fn checkpoint_early(&mut self) {
         if !self.checkpoints.is_under_way() && self.state.index() > Index(0) {
-            self.checkpoint_now();
+            self.checkpoint_now(false);
         }
     }
 
@@ -97,19 +93,20 @@ impl Node {
             self.config.snapshot_count,
             self.raft.budget(),
         ) {
-            self.checkpoint_now();
+            self.checkpoint_now(false);
         }
     }
 
-    /// Starts a checkpoint. It replaces one whose writing has not started.
-    pub(super) fn checkpoint_now(&mut self) {
+    /// Starts a checkpoint. It replaces one that waits, but not one that is being copied: if they came often enough,
+    /// none would ever be written.
+    pub(super) fn checkpoint_now(&mut self, defragments: bool) {
+        let defragments = self.long_work.cancel_checkpoints(1) || defragments;
         let mark = self.begin_checkpoint();
-        self.copy_state(StateUse::Checkpoint(mark));
+        self.copy_state(StateUse::Checkpoint { mark, defragments });
     }
 
     pub(super) fn begin_checkpoint(&mut self) -> Mark {
         let index = self.state.index();
-        self.cancel_checkpoint_copy();
         self.outbox.note(Note::CheckpointStarted { index });
         self.checkpoints.begin(index)
     }

@@ -32,7 +32,7 @@ impl Node {
 
     pub(super) fn on_file_damaged(&mut self) {
         if !self.raft.is_damaged() && self.state.index() > Index(0) {
-            self.checkpoint_now();
+            self.checkpoint_now(false);
         }
     }
 

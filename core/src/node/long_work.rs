@@ -2,6 +2,7 @@
 //! at ordinary sizes. What is left gets a step with the first of the inputs that come together.
 
 use super::Node;
+use crate::auth::Identity;
 use crate::command::{Refusal, Reply};
 use crate::limits::{ADOPT_MAX, STEP_KEYS};
 use crate::mvcc::Chunk;
@@ -13,7 +14,7 @@ use crate::types::{LeaseId, Mark, NodeId, Term, Ticket};
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
+use alloc::vec::{self, Vec};
 
 /// The work in progress. Each kind has its own queue, so no client's request holds up a checkpoint.
 #[derive(Debug, Default)]
@@ -21,33 +22,55 @@ pub(super) struct LongWork {
     /// States whose leases are being copied.
     states: VecDeque<(StateUse, Steps<Arc<Checkpoint>>)>,
     /// Durable checkpoints, with the chunks that are not served from their files yet.
-    stored: VecDeque<(Mark, Vec<Chunk>)>,
-    /// One list is made at a time, so those that wait take no memory.
-    list: Option<(Ticket, Steps<Result<Reply, Refusal>>)>,
-    wanted_lists: VecDeque<(Ticket, List)>,
+    stored: VecDeque<(Mark, vec::IntoIter<Chunk>)>,
+    /// One request is answered at a time, so those that wait hold no state.
+    answer: Option<(Ticket, Answer)>,
+    requests: VecDeque<(Ticket, LongRequest)>,
 }
+
+type Answer = Steps<Result<Reply, Refusal>>;
 
 /// What a copy of the state is for.
 #[derive(Debug)]
 pub(super) enum StateUse {
-    Checkpoint(Mark),
+    Checkpoint { mark: Mark, defragments: bool },
     Snapshot { to: NodeId, term: Term },
-    Export(Ticket),
 }
 
-/// A list that a client asks for.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum List {
+/// A request whose answer takes steps.
+#[derive(Debug)]
+pub(super) enum LongRequest {
+    Export,
     Leases,
     KeysOf(LeaseId),
+    /// Whether a user may list the leases, which takes the permission to read all their keys.
+    PermitList(Option<Identity>),
 }
 
 impl LongWork {
     pub(super) fn is_idle(&self) -> bool {
         self.states.is_empty()
             && self.stored.is_empty()
-            && self.list.is_none()
-            && self.wanted_lists.is_empty()
+            && self.answer.is_none()
+            && self.requests.is_empty()
+    }
+
+    /// Whether the next request could begin, if no large revocation did.
+    pub(super) fn has_next_request(&self) -> bool {
+        self.answer.is_none() && !self.requests.is_empty()
+    }
+
+    /// Drops the copies for checkpoints, except among the first `kept` copies. Returns whether one of them was to
+    /// begin a defragmentation.
+    pub(super) fn cancel_checkpoints(&mut self, kept: usize) -> bool {
+        let mut was_defragmenting = false;
+        for (purpose, steps) in self.states.split_off(kept.min(self.states.len())) {
+            match purpose {
+                StateUse::Checkpoint { defragments, .. } => was_defragmenting |= defragments,
+                StateUse::Snapshot { .. } => self.states.push_back((purpose, steps)),
+            }
+        }
+        was_defragmenting
     }
 }
 
@@ -56,7 +79,7 @@ impl Node {
         self.state.lease_timers().continue_promotion();
         self.continue_state_copy();
         self.continue_adoption();
-        self.continue_list();
+        self.continue_answer();
     }
 
     /// Hands out the state as it is now, once its leases are copied.
@@ -66,11 +89,6 @@ impl Node {
         if self.long_work.states.len() == 1 {
             self.continue_state_copy();
         }
-    }
-
-    /// Drops the copy for a checkpoint that a newer one replaces.
-    pub(super) fn cancel_checkpoint_copy(&mut self) {
-        self.long_work.states.retain(|(purpose, _)| !matches!(purpose, StateUse::Checkpoint(_)));
     }
 
     fn continue_state_copy(&mut self) {
@@ -84,7 +102,10 @@ impl Node {
 
     fn hand_out(&mut self, purpose: StateUse, state: Arc<Checkpoint>) {
         match purpose {
-            StateUse::Checkpoint(mark) => {
+            StateUse::Checkpoint { mark, defragments } => {
+                if defragments {
+                    self.outbox.push(Output::Defragment);
+                }
                 self.outbox.push(Output::Store { mark, checkpoint: state });
             }
             StateUse::Snapshot { to, term } => {
@@ -93,13 +114,12 @@ impl Node {
                 let message = Message { term, body: Body::Snapshot { index, term: at, config } };
                 self.outbox.push(Output::SendState { to, message, state });
             }
-            StateUse::Export(ticket) => self.send_reply(ticket, Ok(Reply::Export(state))),
         }
     }
 
     /// Serves the chunks of a durable checkpoint from its files. The checkpoint ends after that.
     pub(super) fn adopt_chunks(&mut self, mark: Mark, chunks: Vec<Chunk>) {
-        self.long_work.stored.push_back((mark, chunks));
+        self.long_work.stored.push_back((mark, chunks.into_iter()));
         if self.long_work.stored.len() == 1 {
             self.continue_adoption();
         }
@@ -108,55 +128,72 @@ impl Node {
     fn continue_adoption(&mut self) {
         let Some((mark, mut chunks)) = self.long_work.stored.pop_front() else { return };
         if self.checkpoints.is_current(mark) {
-            let batch = chunks.split_off(chunks.len().saturating_sub(ADOPT_MAX));
+            let batch = Vec::from_iter(chunks.by_ref().take(ADOPT_MAX));
             self.work += batch.len() as u64;
             self.state.adopt(&batch);
-            if !chunks.is_empty() {
+            if chunks.len() > 0 {
                 return self.long_work.stored.push_front((mark, chunks));
             }
         }
         self.on_checkpoint_stored(mark);
     }
 
-    /// Answers a request with a list.
-    pub(super) fn make_list(&mut self, ticket: Ticket, list: List) {
-        self.long_work.wanted_lists.push_back((ticket, list));
-        if self.long_work.list.is_none() {
-            self.continue_list();
+    pub(super) fn answer_in_steps(&mut self, ticket: Ticket, request: LongRequest) {
+        self.long_work.requests.push_back((ticket, request));
+        if self.long_work.answer.is_none() {
+            self.continue_answer();
         }
     }
 
-    fn continue_list(&mut self) {
-        let current = self.long_work.list.take();
+    fn continue_answer(&mut self) {
+        let current = self.long_work.answer.take();
         let current = current.filter(|(ticket, _)| self.requests.is_open(*ticket));
-        let Some((ticket, mut steps)) = current.or_else(|| self.begin_list()) else { return };
+        let Some((ticket, mut steps)) = current.or_else(|| self.begin_next_answer()) else {
+            return;
+        };
         self.work += STEP_KEYS as u64;
         match steps.step() {
             Some(reply) => self.send_reply(ticket, reply),
-            None => self.long_work.list = Some((ticket, steps)),
+            None => self.long_work.answer = Some((ticket, steps)),
         }
     }
 
-    fn begin_list(&mut self) -> Option<(Ticket, Steps<Result<Reply, Refusal>>)> {
-        let wanted = &mut self.long_work.wanted_lists;
-        while wanted.pop_front_if(|(ticket, _)| !self.requests.is_open(*ticket)).is_some() {}
+    fn begin_next_answer(&mut self) -> Option<(Ticket, Answer)> {
+        let waiting = &mut self.long_work.requests;
+        while waiting.pop_front_if(|(ticket, _)| !self.requests.is_open(*ticket)).is_some() {}
         // A large revocation has taken the keys from its lease, which still has them until it ends.
-        let can_begin = |list: List| matches!(list, List::Leases) || !self.state.is_revoking();
-        let (ticket, list) = wanted.pop_front_if(|(_, list)| can_begin(*list))?;
+        let (ticket, request) = waiting.pop_front_if(|(_, request)| {
+            matches!(request, LongRequest::Export | LongRequest::Leases)
+                || !self.state.is_revoking()
+        })?;
+        Some((ticket, self.answer_to(request)))
+    }
+
+    fn answer_to(&self, request: LongRequest) -> Answer {
         let lessor = self.state.lessor();
-        let steps = match list {
-            List::Leases => {
+        match request {
+            LongRequest::Export => {
+                let state = self.state.checkpoint(self.lineage(), self.raft.config().clone());
+                state.map(|state| Ok(Reply::Export(state)))
+            }
+            LongRequest::Leases => {
                 let view = lessor.view();
                 Steps::of(async move |mut pace| Ok(Reply::Leases(view.list(&mut pace).await)))
             }
-            List::KeysOf(_) if !self.knows_lease_times() => {
+            LongRequest::KeysOf(_) if !self.knows_lease_times() => {
                 Steps::of(async |_| Err(Refusal::NotLeader))
             }
-            List::KeysOf(lease) => Steps::of(|pace| {
-                let life = lessor.life_with_keys(self.now, lease, pace);
-                async move { Ok(Reply::TimeToLive(life.await)) }
-            }),
-        };
-        Some((ticket, steps))
+            LongRequest::KeysOf(lease) => {
+                let life = Steps::of(|pace| lessor.life_with_keys(self.now, lease, pace));
+                life.map(|life| Ok(Reply::TimeToLive(life)))
+            }
+            LongRequest::PermitList(by) => {
+                let (auth, keys) = (self.view().auth, lessor.share_keys());
+                Steps::of(async move |mut pace| {
+                    auth.permit_list(by.as_ref(), &keys, &mut pace).await?;
+                    Ok(Reply::Done)
+                })
+            }
+        }
     }
 }

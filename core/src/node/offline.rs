@@ -200,6 +200,8 @@ impl EntryReplay {
             node.state.compact_step(COMPACT_MAX);
         }
         node.outbox.clear();
+        // Nobody would finish the copy for a checkpoint that has come due.
+        node.long_work.cancel_checkpoints(0);
     }
 
     /// The number of the first chunk of the history that is not sealed.

@@ -49,6 +49,7 @@ impl Node {
         self.requests.on_snapshot_installed();
         self.checkpoints.on_snapshot_installed(index);
         // The planner must know the new state before it gets the entries that follow it.
+        self.long_work.cancel_checkpoints(0);
         let mark = self.begin_checkpoint();
         self.outbox.push(Output::Store { mark, checkpoint: self.checkpoint() });
         if mutant!(AcksStateAtOnce) {

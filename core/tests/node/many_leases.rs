@@ -1,10 +1,11 @@
 //! A node with more leases than one step takes: no step is long, and the results are those of one long step.
 
 use crate::lone_member::{SECOND, World, config};
+use keel_core::auth::{Access, Denial, Identity, Permission, Request, Use};
 use keel_core::command::{Command, Put};
 use keel_core::lease::Lessor;
 use keel_core::node::Config;
-use keel_core::{Input, LeaseId, Order, Reply};
+use keel_core::{Input, LeaseId, Order, Reply, Ticket};
 
 const LEASES: i64 = 20_000;
 /// The simulator's bound for a step that applies no entry.
@@ -143,4 +144,53 @@ fn the_many_keys_of_a_lease_are_those_of_one_moment() {
     };
     let Reply::TimeToLive(Some(life)) = order_in_steps(&mut world, order, detach) else { panic!() };
     assert!(life.keys.into_iter().eq((0..10_000).map(|nth| format!("{nth:05}"))));
+}
+
+#[test]
+fn neither_newer_checkpoints_nor_exports_keep_a_checkpoint_from_being_written() {
+    let requests: [fn(Ticket) -> Input; 2] = [
+        |ticket| Input::Defragment { ticket },
+        |ticket| Input::Admin { ticket, order: Order::Export },
+    ];
+    let mut world = with_leases(0);
+    for request in requests {
+        world.put("k", 0).expect("a put");
+        world.checkpoint = None;
+        for order in (0..50).map(|_| Order::Export).chain([Order::Checkpoint]) {
+            let ticket = world.ticket();
+            world.step(Input::Admin { ticket, order });
+        }
+        for _ in 0..10 {
+            let ticket = world.ticket();
+            world.step(request(ticket));
+            world.step(Input::Tick);
+        }
+        assert!(world.checkpoint.is_some());
+        world.settle();
+    }
+}
+
+#[test]
+fn the_permission_to_list_leases_is_checked_in_steps_up_to_the_last_key() {
+    let mut world = with_leases(3000);
+    let name = || String::from("reader");
+    let permission =
+        Permission { access: Access::Read, key: "0".into(), range_end: "02999".into() };
+    let user = |user| Request::AddUser { user, hash: Some(Default::default()), no_password: true };
+    for request in [
+        user(name()),
+        Request::AddRole { role: name() },
+        Request::GrantPermission { role: name(), permission: Some(permission) },
+        Request::GrantRole { user: name(), role: name() },
+        user("root".into()),
+        Request::GrantRole { user: "root".into(), role: "root".into() },
+        Request::Enable,
+    ] {
+        world.ask(Command::Auth(request.into())).expect("it is in order");
+    }
+    let by = Some(Identity { user: name(), revision: world.node.view().auth.revision() });
+    let ticket = world.ticket();
+    world.step(Input::Admin { ticket, order: Order::Permit { by, what: Use::List } });
+    assert!(short_steps(&mut world) > 1);
+    assert_eq!(world.replies[&ticket], Err(Denial::PermissionDenied.into()));
 }

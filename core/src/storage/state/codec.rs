@@ -12,10 +12,8 @@ pub(crate) use desired_membership::{decode_desired_membership, encode_desired_me
 
 use super::LeaseRecord;
 use crate::command::AlarmKind;
-use crate::limits::STEP_KEYS;
 use crate::members::{Cluster, Member};
 use crate::raft::Configuration;
-use crate::steps::{Pace, at_once};
 use crate::types::{LeaseId, NodeId};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -117,22 +115,25 @@ fn put_strings(out: &mut Vec<u8>, strings: &[String]) {
 /// Encodes leases: version, count, then the id, the time to live and the remaining time of each.
 #[must_use]
 pub fn encode_leases(leases: &[LeaseRecord]) -> Vec<u8> {
-    at_once(async |pace| encode_leases_in_steps(leases, pace).await)
+    let mut out = begin_leases(leases.len());
+    append_leases(leases, &mut out);
+    out
 }
 
-pub(super) async fn encode_leases_in_steps(leases: &[LeaseRecord], pace: &mut Pace) -> Vec<u8> {
-    let mut out = Vec::with_capacity(5 + leases.len() * LEASE_BYTES);
+/// What precedes so many leases, with room for them.
+pub(super) fn begin_leases(count: usize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(5 + count * LEASE_BYTES);
     out.push(VERSION);
-    put_count(&mut out, leases.len());
-    for leases in leases.chunks(STEP_KEYS) {
-        for lease in leases {
-            out.extend_from_slice(&lease.lease.0.to_le_bytes());
-            out.extend_from_slice(&lease.ttl.to_le_bytes());
-            out.extend_from_slice(&lease.remaining.to_le_bytes());
-        }
-        pace.visit(leases.len() * LEASE_BYTES).await;
-    }
+    put_count(&mut out, count);
     out
+}
+
+pub(super) fn append_leases(leases: &[LeaseRecord], out: &mut Vec<u8>) {
+    for lease in leases {
+        out.extend_from_slice(&lease.lease.0.to_le_bytes());
+        out.extend_from_slice(&lease.ttl.to_le_bytes());
+        out.extend_from_slice(&lease.remaining.to_le_bytes());
+    }
 }
 
 /// Decodes the output of [`encode_leases`]; `None` for anything else.

@@ -9,10 +9,9 @@ mod rewrites;
 mod space;
 
 use super::Checkpoint;
-use super::codec::encode_leases_in_steps;
 use super::frame::{Frame, FrameKind};
 use super::held::HeldFiles;
-use super::image::{CheckpointImage, Chunks};
+use super::image::{CheckpointImage, Chunks, LeaseEncoder};
 use super::manifest::{LISTED_BYTES, LISTED_MAX, MANIFEST_BYTES, Manifest, encode_list};
 use super::retention::RetainedCheckpoints;
 use super::scrub::{Scrub, ScrubRead};
@@ -20,7 +19,6 @@ use super::search::{ChunkSearch, removals_in_damaged_files};
 use super::usage::SpaceUsage;
 use crate::limits::{PAGE, SECTOR};
 use crate::mvcc::{Chunk, DamagedChunk};
-use crate::steps::Steps;
 use crate::storage::disk::{Damage, DiskOp, File};
 use crate::storage::planner::layout::{FileOptions, Placed};
 use crate::storage::wal::{StoredState, round_up, zeros};
@@ -62,7 +60,7 @@ struct StagedCheckpoint {
     image: CheckpointImage,
     chunks: Chunks,
     /// Makes the image's leases.
-    leases: Option<Steps<Bytes>>,
+    leases: Option<LeaseEncoder>,
     /// Whether a defragmentation starts with it.
     defragments: bool,
 }
@@ -70,7 +68,7 @@ struct StagedCheckpoint {
 impl StagedCheckpoint {
     /// Runs a step of that. Returns whether the image has its leases.
     fn encode_leases(&mut self) -> bool {
-        if let Some(encoded) = self.leases.as_mut().and_then(Steps::step) {
+        if let Some(encoded) = self.leases.as_mut().and_then(LeaseEncoder::step) {
             (self.image.leases, self.leases) = (encoded, None);
         }
         self.leases.is_none()
@@ -228,9 +226,7 @@ impl StateFiles {
     /// Queues a checkpoint. It replaces a queued one, whose changes it includes.
     pub(crate) fn store(&mut self, mark: Mark, checkpoint: Arc<Checkpoint>) {
         let (image, chunks) = (CheckpointImage::begin(&checkpoint), checkpoint.kv.clone());
-        let leases = Steps::of(async move |mut pace| {
-            encode_leases_in_steps(&checkpoint.leases, &mut pace).await.into()
-        });
+        let leases = LeaseEncoder::new(checkpoint);
         self.stage(mark, image, Chunks::FromView(chunks), Some(leases));
     }
 
@@ -245,7 +241,7 @@ impl StateFiles {
         mark: Mark,
         image: CheckpointImage,
         chunks: Chunks,
-        leases: Option<Steps<Bytes>>,
+        leases: Option<LeaseEncoder>,
     ) {
         let waits = self.staged.as_ref().is_some_and(|staged| staged.defragments);
         let defragments = core::mem::take(&mut self.defragments) || waits;

@@ -1,10 +1,14 @@
 //! A checkpoint in encoded form.
 
 use super::Checkpoint;
-use super::codec::{encode_alarms, encode_auth, encode_cluster, encode_config, encode_leases};
+use super::codec::{
+    append_leases, begin_leases, encode_alarms, encode_auth, encode_cluster, encode_config,
+    encode_leases,
+};
 use super::frame::encode_numbers;
 use crate::mvcc::{Chunk, DamagedChunk, KvView, ScatteredChunk, UnfinishedCompaction};
 use crate::types::{Index, Term};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -42,6 +46,31 @@ pub struct CheckpointImage {
     pub auth: Bytes,
     /// Raft's configuration, from [`encode_config`].
     pub config: Bytes,
+}
+
+/// Encodes the leases of a checkpoint in steps.
+#[derive(Debug)]
+pub(super) struct LeaseEncoder {
+    checkpoint: Arc<Checkpoint>,
+    next: usize,
+    encoded: Vec<u8>,
+}
+
+impl LeaseEncoder {
+    const LEASES_PER_STEP: usize = 8192;
+
+    pub(super) fn new(checkpoint: Arc<Checkpoint>) -> LeaseEncoder {
+        LeaseEncoder { encoded: begin_leases(checkpoint.leases.len()), next: 0, checkpoint }
+    }
+
+    /// Returns the result after the last step.
+    pub(super) fn step(&mut self) -> Option<Bytes> {
+        let leases = &self.checkpoint.leases;
+        let end = leases.len().min(self.next + LeaseEncoder::LEASES_PER_STEP);
+        append_leases(&leases[self.next..end], &mut self.encoded);
+        self.next = end;
+        (end == leases.len()).then(|| core::mem::take(&mut self.encoded).into())
+    }
 }
 
 /// The source of a checkpoint's sealed chunks. They are read one at a time, so that the cost of a
