@@ -64,6 +64,8 @@ struct OpenStream {
     kind: StreamKind,
     /// When an eviction has first found it.
     noticed: Option<Instant>,
+    /// Whether it has arrived since streams were redirected, and so may be one of them.
+    may_be_redirected: bool,
     client: StreamClient,
     end: oneshot::Sender<Status>,
 }
@@ -128,7 +130,7 @@ impl Eviction<'_> {
     }
 }
 
-/// Whose streams an eviction ends. Only a peer that serves ends one at the [cost of a watch](ResumeCost::Watch).
+/// Whose streams an eviction ends. None ends at the [cost of a watch](ResumeCost::Watch).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EvictionScope {
     /// Those that cost nothing to resume, or little if a peer serves.
@@ -181,8 +183,9 @@ impl OpenStreams {
 
     fn register(&self, client: StreamClient, kind: StreamKind) -> StreamEnd {
         let (end, ended) = oneshot::channel();
-        let open = OpenStream { kind: kind.clone(), noticed: None, client, end };
         let mut inner = self.lock();
+        let may_be_redirected = inner.has_redirected && client.resumes;
+        let open = OpenStream { kind: kind.clone(), noticed: None, may_be_redirected, client, end };
         if inner.stopping && open.ends_at_stop() {
             open.end(Refusal::Stopped);
         } else {
@@ -216,7 +219,7 @@ impl OpenStreams {
         if inner.leaderless_checks >= LEADERLESS_CHECKS_MAX {
             let spares = inner.spares_redirected();
             let ended = inner.streams.extract_if(.., |stream| {
-                stream.client.wants_leader && !(spares && stream.client.resumes)
+                stream.client.wants_leader && !(spares && stream.may_be_redirected)
             });
             ended.for_each(|stream| stream.end(Refusal::NoLeader));
         }
@@ -258,7 +261,8 @@ impl OpenStream {
         let mut stay = || self.stay(arrived, eviction, visits);
         // All members may be cut off, so silence alone ends only a stream that costs nothing to resume.
         match self.resume_cost(eviction.store) {
-            ResumeCost::Watch => is_peer_serving,
+            // Any peer would cancel that watch, which here may still outlast the outage.
+            ResumeCost::Watch => false,
             _ if scope == EvictionScope::All => true,
             ResumeCost::Nothing => waited >= stay(),
             ResumeCost::Modest if is_peer_serving => waited >= stay(),
@@ -397,6 +401,16 @@ mod tests {
     }
 
     #[test]
+    fn a_stream_that_no_redirection_has_moved_learns_of_the_missing_leader_as_early_as_ever() {
+        let streams = OpenStreams::default();
+        let client = StreamClient { wants_leader: true, has_token: true, ..RESUMES };
+        let mut stream = streams.register_keep_alives(client);
+        evict(&streams, 0, Resuming, false);
+        (0..LEADERLESS_CHECKS_MAX).for_each(|_| streams.record_leader_check(false));
+        assert_eq!(ends(&mut stream).as_deref(), Some("etcdserver: no leader"));
+    }
+
+    #[test]
     fn a_redirected_stream_may_come_back_for_longer_than_it_could_have_stayed() {
         let (streams, failover) =
             (OpenStreams::default(), StreamClient { wants_leader: true, ..RESUMES });
@@ -456,8 +470,8 @@ mod tests {
             ("a login", WITH_TOKEN, "a", 4, [false, true, true, true]),
             ("an old event", RESUMES, "b", 4, [false, true, true, true]),
             ("perhaps everything", PLAIN, "a", 4, [false, false, true, true]),
-            ("a watch", RESUMES, "a", 2, [false, true, false, true]),
-            ("a watch of an unknown client", PLAIN, "a", 2, [false, true, false, true]),
+            ("a watch", RESUMES, "a", 2, [false; 4]),
+            ("a watch of an unknown client", PLAIN, "a", 2, [false; 4]),
         ] {
             let watches = Arc::new(watch(key, created, false, ResumeHabit::AtHeader));
             let ended = grounds.map(|(scope, is_peer_serving)| {

@@ -15,12 +15,11 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// This member sends one batch at a time, and relays those of its peers.
 const BATCH_LANES: usize = 8;
-const LOOKUP_LANES: usize = 32;
 const OTHER_LANES: usize = 4;
-/// An etcd leader takes one renewal for each round trip of a lane, so these get one of so many descriptors, within
-/// this range.
-const RENEWAL_LANES_DIVISOR: usize = 16;
-const RENEWAL_LANES: (usize, usize) = (16, 512);
+/// A lane carries one lookup, or one renewal for an etcd leader, in each round trip. So each of these kinds gets one of
+/// so many descriptors, within this range.
+const SINGLE_LANES_DIVISOR: usize = 16;
+const SINGLE_LANES: (usize, usize) = (16, 512);
 /// How long the connections of a burst are kept.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -57,9 +56,9 @@ pub(super) struct Lane<'a> {
 impl LeaderPool {
     /// For a process with this limit of file descriptors.
     pub(super) fn new(limit: Option<u64>) -> LeaderPool {
-        let renewals = (descriptors::left(limit, 0) / RENEWAL_LANES_DIVISOR)
-            .clamp(RENEWAL_LANES.0, RENEWAL_LANES.1);
-        let lanes = [BATCH_LANES, renewals, LOOKUP_LANES, OTHER_LANES].map(Semaphore::new);
+        let single = (descriptors::left(limit, 0) / SINGLE_LANES_DIVISOR)
+            .clamp(SINGLE_LANES.0, SINGLE_LANES.1);
+        let lanes = [BATCH_LANES, single, single, OTHER_LANES].map(Semaphore::new);
         LeaderPool { lanes, idle: RefCell::default() }
     }
 

@@ -12,14 +12,17 @@ use keel_core::{Instant, NodeId};
 use keel_host::{Failure, Host, Time};
 use std::time::Duration;
 
-/// How long a member that lacks room waits for more before it fetches the state again, which may have shrunk.
-const REFETCH_INTERVAL: Duration = Duration::from_secs(300);
+/// How long a member that lacks room waits for more before it fetches the state again. The state may have shrunk, or
+/// another program may have filled the disk only during the download. The pause doubles up to the limit.
+const REFETCH_PAUSE_MIN: Duration = Duration::from_secs(10);
+const REFETCH_PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// A state has not fitted. Another download would only load the peers, until there is more room.
 pub(super) struct RoomShortage {
     /// The free bytes with which it may fit.
     needed: u64,
-    until: Instant,
+    since: Instant,
+    pause: Duration,
     pub(super) reason: String,
 }
 
@@ -48,7 +51,8 @@ impl Starter<'_> {
         source: StateSource,
     ) -> Result<StartEvent, Failure> {
         let (free, now) = (self.disk.free_space().state(), self.host.time().now());
-        self.kept.shortage.take_if(|it| free >= it.needed || now >= it.until);
+        let last =
+            self.kept.shortage.take_if(|it| free >= it.needed || now >= it.since.after(it.pause));
         if let Some(shortage) = &self.kept.shortage {
             return Ok(StartEvent::Failed(shortage.reason.clone()));
         }
@@ -68,7 +72,8 @@ impl Starter<'_> {
             Err(AttemptError::Transient(why)) => return Ok(StartEvent::Failed(why)),
             Err(AttemptError::Permanent(failure)) => return Err(failure),
         };
-        self.await_room(phase, free.saturating_add(missing), &why)
+        let pause = last.map_or(REFETCH_PAUSE_MIN, |last| REFETCH_PAUSE_MAX.min(last.pause * 2));
+        self.await_room(phase, free.saturating_add(missing), pause, &why)
     }
 
     /// Otherwise each start would quarantine another incomplete state.
@@ -87,6 +92,7 @@ impl Starter<'_> {
         &mut self,
         phase: StartPhase,
         needed: u64,
+        pause: Duration,
         why: &str,
     ) -> Result<StartEvent, Failure> {
         let at = self.config.data_dir.display();
@@ -101,8 +107,8 @@ impl Starter<'_> {
         }
         let fields = [("error", reason.as_str().into())];
         self.logger.warn("waiting for disk space for this member's new state", &fields);
-        let until = self.host.time().now().after(REFETCH_INTERVAL);
-        self.kept.shortage = Some(RoomShortage { needed, until, reason: reason.clone() });
+        let since = self.host.time().now();
+        self.kept.shortage = Some(RoomShortage { needed, since, pause, reason: reason.clone() });
         Ok(StartEvent::Failed(reason))
     }
 
