@@ -20,12 +20,12 @@ const GROWTH: usize = 8;
 #[derive(Clone, Debug)]
 pub(crate) struct PagedMap<K, V> {
     /// No page is empty.
-    pages: Vec<Page<K, V>>,
+    pages: Vec<MapPage<K, V>>,
     len: usize,
 }
 
 #[derive(Clone, Debug)]
-struct Page<K, V> {
+struct MapPage<K, V> {
     /// The keys from this one on belong to this page or a later one. Smaller keys than all go to the first page.
     from: K,
     entries: Arc<Vec<(K, V)>>,
@@ -128,7 +128,7 @@ impl<K: Ord + Clone, V: Clone> PagedMap<K, V> {
     }
 
     fn add_page(&mut self, at: usize, entries: Vec<(K, V)>) {
-        self.pages.insert(at, Page { from: entries[0].0.clone(), entries: Arc::new(entries) });
+        self.pages.insert(at, MapPage { from: entries[0].0.clone(), entries: Arc::new(entries) });
     }
 
     fn remove_at(&mut self, page: usize, nth: usize) -> (K, V) {

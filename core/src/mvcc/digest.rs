@@ -85,11 +85,11 @@ pub(super) struct ChunkDigest {
     pub(super) covered: u64,
     pub(super) whole: PartialHash,
     /// `None` if the whole is one span, as it is for the few versions that an old chunk has left.
-    spans: Option<Arc<Spans>>,
+    spans: Option<Arc<SpanHashes>>,
 }
 
 #[derive(Debug)]
-struct Spans {
+struct SpanHashes {
     /// The last slot of each span.
     ends: u64,
     hashes: Box<[PartialHash]>,
@@ -141,7 +141,8 @@ impl ChunkDigest {
         ChunkDigest {
             covered: spans.iter().fold(0, |all, (slots, _)| all | slots),
             whole: hashes.clone().reduce(PartialHash::followed_by).unwrap_or_default(),
-            spans: (spans.len() > 1).then(|| Arc::new(Spans { ends, hashes: hashes.collect() })),
+            spans: (spans.len() > 1)
+                .then(|| Arc::new(SpanHashes { ends, hashes: hashes.collect() })),
         }
     }
 
