@@ -64,8 +64,6 @@ struct OpenStream {
     kind: StreamKind,
     /// When an eviction has first found it.
     noticed: Option<Instant>,
-    /// Whether it has arrived since streams were redirected, and so may be one of them.
-    may_be_redirected: bool,
     client: StreamClient,
     end: oneshot::Sender<Status>,
 }
@@ -183,9 +181,8 @@ impl OpenStreams {
 
     fn register(&self, client: StreamClient, kind: StreamKind) -> StreamEnd {
         let (end, ended) = oneshot::channel();
+        let open = OpenStream { kind: kind.clone(), noticed: None, client, end };
         let mut inner = self.lock();
-        let may_be_redirected = inner.has_redirected && client.resumes;
-        let open = OpenStream { kind: kind.clone(), noticed: None, may_be_redirected, client, end };
         if inner.stopping && open.ends_at_stop() {
             open.end(Refusal::Stopped);
         } else {
@@ -219,7 +216,7 @@ impl OpenStreams {
         if inner.leaderless_checks >= LEADERLESS_CHECKS_MAX {
             let spares = inner.spares_redirected();
             let ended = inner.streams.extract_if(.., |stream| {
-                stream.client.wants_leader && !(spares && stream.may_be_redirected)
+                stream.client.wants_leader && !(spares && stream.client.resumes)
             });
             ended.for_each(|stream| stream.end(Refusal::NoLeader));
         }
@@ -398,16 +395,6 @@ mod tests {
         leaderless.record_leader_check(false);
         assert_eq!(ends(&mut one).as_deref(), Some("etcdserver: no leader"));
         assert_eq!(ends(&mut other), None);
-    }
-
-    #[test]
-    fn a_stream_that_no_redirection_has_moved_learns_of_the_missing_leader_as_early_as_ever() {
-        let streams = OpenStreams::default();
-        let client = StreamClient { wants_leader: true, has_token: true, ..RESUMES };
-        let mut stream = streams.register_keep_alives(client);
-        evict(&streams, 0, Resuming, false);
-        (0..LEADERLESS_CHECKS_MAX).for_each(|_| streams.record_leader_check(false));
-        assert_eq!(ends(&mut stream).as_deref(), Some("etcdserver: no leader"));
     }
 
     #[test]
