@@ -255,7 +255,7 @@ impl Services {
     /// clients that require a leader end after too long without one.
     pub fn look_for_leader(&self) {
         let context = &self.context;
-        context.open_streams.record_leader_check(context.reaches_leader());
+        context.open_streams.record_leader_check(context.check_leader());
     }
 
     pub(crate) fn hub(&self) -> &HubHandle {

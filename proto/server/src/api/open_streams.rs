@@ -26,7 +26,7 @@ pub(super) const LEADERLESS_CHECKS_MAX: u32 = 3;
 /// members believe in a dead leader for one or two election timeouts; this server notices at once,
 /// which is when that leader's clients arrive. Watches of etcd's client do not survive a refusal.
 const LEADERLESS_CHECKS_GRACE: u32 = 2;
-/// Both limits for streams that were redirected. They must not fail sooner than if they had stayed at any member.
+/// That limit for streams that were redirected. They must not fail sooner than if they had stayed at any member.
 const LEADERLESS_CHECKS_REDIRECTED: u32 = LEADERLESS_CHECKS_MAX + 1;
 
 /// The open streams that may have to end early.
@@ -35,11 +35,13 @@ pub(crate) struct OpenStreams(Mutex<StreamRegistry>);
 
 #[derive(Debug, Default)]
 struct StreamRegistry {
-    /// Checks since a leader was last known.
+    /// Checks since a leader was last reached.
     leaderless_checks: u32,
+    /// Those of them in a row at which raft named no leader. These are the ones that etcd counts.
+    checks_as_in_etcd: u32,
     /// Whether the member stops.
     stopping: bool,
-    /// Whether streams were redirected since a leader was last known.
+    /// Whether streams were redirected since a leader was last reached.
     has_redirected: bool,
     streams: Vec<OpenStream>,
     /// The addresses whose resuming streams keep arriving at this unavailable member.
@@ -53,9 +55,28 @@ struct Visits {
 }
 
 impl StreamRegistry {
-    fn spares_redirected(&self) -> bool {
-        self.has_redirected && self.leaderless_checks < LEADERLESS_CHECKS_REDIRECTED
+    fn count(&mut self, check: LeaderCheck) {
+        (self.leaderless_checks, self.checks_as_in_etcd) = match check {
+            LeaderCheck::Reached => (0, 0),
+            LeaderCheck::Unreachable => (self.leaderless_checks + 1, 0),
+            LeaderCheck::Missing | LeaderCheck::MissingHere => {
+                (self.leaderless_checks + 1, self.checks_as_in_etcd + 1)
+            }
+        };
+        self.has_redirected &= check != LeaderCheck::Reached;
     }
+}
+
+/// What a check finds of the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LeaderCheck {
+    Reached,
+    /// Raft names one, but there is no path to it.
+    Unreachable,
+    /// There is none, and no other member would do better: an election is under way, or a majority is dead.
+    Missing,
+    /// This member knows none, while others may.
+    MissingHere,
 }
 
 /// An open stream.
@@ -64,6 +85,8 @@ struct OpenStream {
     kind: StreamKind,
     /// When an eviction has first found it.
     noticed: Option<Instant>,
+    /// Whether it has arrived since streams were redirected, and so may be one of them.
+    may_be_redirected: bool,
     client: StreamClient,
     end: oneshot::Sender<Status>,
 }
@@ -146,7 +169,8 @@ impl OpenStreams {
 
     /// Whether a redirected stream that requires a leader may still come back without one.
     pub(super) fn readmits(&self) -> bool {
-        self.lock().spares_redirected()
+        let inner = self.lock();
+        inner.has_redirected && inner.leaderless_checks < LEADERLESS_CHECKS_REDIRECTED
     }
 
     /// The early end of a stream that has no end of its own.
@@ -181,8 +205,9 @@ impl OpenStreams {
 
     fn register(&self, client: StreamClient, kind: StreamKind) -> StreamEnd {
         let (end, ended) = oneshot::channel();
-        let open = OpenStream { kind: kind.clone(), noticed: None, client, end };
         let mut inner = self.lock();
+        let may_be_redirected = inner.has_redirected && client.resumes;
+        let open = OpenStream { kind: kind.clone(), noticed: None, may_be_redirected, client, end };
         if inner.stopping && open.ends_at_stop() {
             open.end(Refusal::Stopped);
         } else {
@@ -207,19 +232,22 @@ impl OpenStreams {
         self.lock().streams.drain(..).for_each(|stream| drop(stream.end.send(why.clone())));
     }
 
-    /// Records whether there is a leader; the third check in a row without one ends streams.
-    pub(super) fn record_leader_check(&self, led: bool) {
+    /// Ends the streams that require a leader after too many checks without one.
+    ///
+    /// A stream that has stayed learns of it exactly when it would from etcd. Any later, its lease might not last until it
+    /// has found another member. Any sooner, a short fault of the whole network would cost it a login. Once the peers are
+    /// back, it may as well wait for their election.
+    pub(super) fn record_leader_check(&self, check: LeaderCheck) {
         let mut inner = self.lock();
-        inner.leaderless_checks = if led { 0 } else { inner.leaderless_checks + 1 };
-        inner.has_redirected &= !led;
+        inner.count(check);
         inner.streams.retain(|stream| !stream.end.is_closed());
-        if inner.leaderless_checks >= LEADERLESS_CHECKS_MAX {
-            let spares = inner.spares_redirected();
-            let ended = inner.streams.extract_if(.., |stream| {
-                stream.client.wants_leader && !(spares && stream.client.resumes)
-            });
-            ended.for_each(|stream| stream.end(Refusal::NoLeader));
-        }
+        let checks = inner.checks_as_in_etcd;
+        let are_peers_back = inner.has_redirected && check == LeaderCheck::Missing;
+        let ended = inner.streams.extract_if(.., |stream| {
+            let spare = u32::from(are_peers_back || stream.may_be_redirected);
+            stream.client.wants_leader && checks >= LEADERLESS_CHECKS_MAX + spare
+        });
+        ended.for_each(|stream| stream.end(Refusal::NoLeader));
     }
 
     /// Ends all streams because the member stops, and all that begin later.
@@ -351,6 +379,7 @@ impl StreamEnd {
 #[cfg(test)]
 mod tests {
     use super::EvictionScope::{All, Resuming, ResumingAndRenewing};
+    use super::LeaderCheck::{Missing, MissingHere, Reached, Unreachable};
     use super::*;
     use crate::api::open_watches::tests::{store, watch};
     use crate::api::resume::ResumeHabit;
@@ -388,13 +417,38 @@ mod tests {
         let leaderless = OpenStreams::default();
         let (mut one, mut other) =
             (leaderless.register_stream(WANTS_LEADER), leaderless.register_stream(PLAIN));
-        for led in [false, false, true, false, false] {
-            leaderless.record_leader_check(led);
+        for check in [Missing, Missing, Reached, Missing, Missing] {
+            leaderless.record_leader_check(check);
             assert_eq!(ends(&mut one), None);
         }
-        leaderless.record_leader_check(false);
+        leaderless.record_leader_check(Missing);
         assert_eq!(ends(&mut one).as_deref(), Some("etcdserver: no leader"));
         assert_eq!(ends(&mut other), None);
+    }
+
+    #[test]
+    fn a_stream_that_has_stayed_ends_when_it_would_on_etcd_unless_the_peers_are_back() {
+        for (checks, ends_at) in [
+            ([MissingHere, MissingHere, MissingHere, MissingHere], Some(2)),
+            ([Unreachable, MissingHere, MissingHere, MissingHere], Some(3)),
+            ([Unreachable, MissingHere, MissingHere, Reached], None),
+            ([MissingHere, MissingHere, Missing, Reached], None),
+            ([MissingHere, MissingHere, Missing, Missing], Some(3)),
+            ([Unreachable, Unreachable, Unreachable, Unreachable], None),
+        ] {
+            for client in
+                [StreamClient { has_token: true, resumes: true, ..WANTS_LEADER }, WANTS_LEADER]
+            {
+                let streams = OpenStreams::default();
+                let mut stream = streams.register_keep_alives(client);
+                evict(&streams, 0, Resuming, false);
+                let ended = checks.iter().position(|check| {
+                    streams.record_leader_check(*check);
+                    ends(&mut stream).is_some()
+                });
+                assert_eq!(ended, ends_at, "{checks:?}, {client:?}");
+            }
+        }
     }
 
     #[test]
@@ -412,7 +466,7 @@ mod tests {
             ([false, true], true),
             ([true, false], false),
         ] {
-            streams.record_leader_check(false);
+            streams.record_leader_check(MissingHere);
             assert_eq!(
                 (both.each_mut().map(|it| ends(it).is_some()), streams.readmits()),
                 (ended, readmits)
@@ -537,8 +591,8 @@ mod tests {
     #[test]
     fn who_wants_a_leader_is_let_in_while_one_is_being_elected() {
         let leaderless = OpenStreams::default();
-        let old = [false, true, false, false, true].map(|led| {
-            leaderless.record_leader_check(led);
+        let old = [Missing, Reached, Missing, Missing, Reached].map(|check| {
+            leaderless.record_leader_check(check);
             leaderless.is_past_grace()
         });
         assert_eq!(old, [false, false, false, true, false]);

@@ -3,6 +3,8 @@
 use super::addresses::RENAMED;
 use super::context::RunContext;
 use super::tcp::{HostPort, SocketId};
+use crate::machine::member::name;
+use crate::run::Violation;
 use keel_runtime_tokio::net::{Listener, Net};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,6 +18,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The port on which members listen for peers.
 pub(super) const PEERS: u16 = 2380;
+/// The connections of a member to one peer, however many clients it has: the lanes for renewals, and a few for the rest.
+const PEER_CONNECTIONS_MAX: usize = 512 + 32;
 /// How the neighbour's host names begin.
 pub(super) const NEIGHBOUR: &str = "neighbour";
 /// Its port for clients is another one: no server can help a client that a stale name leads to the wrong cluster.
@@ -53,6 +57,14 @@ impl WorldNet {
             name.ends_with(RENAMED) == self.context.addresses.borrow().is_renamed(host);
         (host < clients && (is_current || self.host >= clients)).then_some(host)
     }
+
+    fn check_connections_to(&self, peer: usize) {
+        let count = self.context.network.borrow().count_connections(self.host, (peer, PEERS));
+        if count > PEER_CONNECTIONS_MAX {
+            let what = format!("{} has {count} connections to {}", name(self.host), name(peer));
+            self.context.record_violation(Violation::new("connections", what));
+        }
+    }
 }
 
 impl Net for WorldNet {
@@ -78,6 +90,9 @@ impl Net for WorldNet {
         };
         let id = network.borrow_mut().connect(self.host, (host, to.port()));
         let wire = Wire::new(&self.context, id);
+        if to.port() == PEERS {
+            self.check_connections_to(host);
+        }
         poll_fn(|cx| network.borrow_mut().poll_connected(id, cx.waker())).await?;
         Ok(wire)
     }

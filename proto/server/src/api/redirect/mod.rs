@@ -10,7 +10,7 @@ mod attempts;
 mod calls;
 mod connections;
 
-use super::open_streams::{Eviction, EvictionScope, LEADERLESS_CHECKS_MAX};
+use super::open_streams::{Eviction, EvictionScope, LEADERLESS_CHECKS_MAX, LeaderCheck};
 use super::{ServiceContext, Services};
 use crate::node::published_health::HealthCondition;
 use crate::rpcs::{self, Rpc};
@@ -183,6 +183,15 @@ impl ServiceContext {
         let is_cut_off = self.is_redirecting()
             && matches!(self.handle.health().cause, Some(LeaderUnreachable | NoLeader));
         self.handle.status().leader != NodeId::NONE && !is_cut_off
+    }
+
+    pub(super) fn check_leader(&self) -> LeaderCheck {
+        match self.handle.status().leader {
+            NodeId::NONE if self.is_redirecting() => LeaderCheck::MissingHere,
+            NodeId::NONE => LeaderCheck::Missing,
+            _ if self.reaches_leader() => LeaderCheck::Reached,
+            _ => LeaderCheck::Unreachable,
+        }
     }
 
     /// A damaged member only says how it is and who its peers are, whether or not the client can go elsewhere.

@@ -228,6 +228,14 @@ impl Network {
         id
     }
 
+    /// The connections to an address that a host has begun and not closed.
+    pub(super) fn count_connections(&self, host: usize, to: HostPort) -> usize {
+        let is_counted = |[own, other]: &[Socket; 2]| {
+            own.address.0 == host && other.address == to && own.state != SocketState::Closed
+        };
+        self.connections.iter().filter(|(_, sockets)| is_counted(sockets)).count()
+    }
+
     pub(super) fn poll_connected(&mut self, id: SocketId, waker: &Waker) -> Poll<io::Result<()>> {
         let socket = self.socket(id);
         match socket.state {

@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout, timeout_at};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_stream::{Stream, StreamExt};
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Status, Streaming};
 
 pub(super) const KEY: &str = "naive";
@@ -34,6 +35,7 @@ enum Holder {
     Reopens,
     HasOneStream,
     /// Go's client logs in for each stream. When all do so at once, some wait for longer than their leases last.
+    /// Its keep-alives always require a leader.
     GoWithPassword,
 }
 
@@ -135,8 +137,11 @@ impl NaiveClients {
                 Holder::Reopens | Holder::HasOneStream => self.connect("root").await?,
                 Holder::GoWithPassword => self.connect_like_go("root").await?,
             };
-            let mut client = LeaseClient::with_origin(connection, origin());
-            client.lease_keep_alive(UnboundedReceiverStream::new(outbox)).await
+            let mut stream = Request::new(UnboundedReceiverStream::new(outbox));
+            if holder == Holder::GoWithPassword {
+                stream.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+            }
+            LeaseClient::with_origin(connection, origin()).lease_keep_alive(stream).await
         };
         let mut responses = timeout_at(*deadline, open).await.map_err(|_| gave_up())??.into_inner();
         loop {

@@ -2,7 +2,7 @@
 //!
 //! There are two exceptions: its member is faulty and hears a peer that serves, or the fault is long. Neither is
 //! judged by what a member believes. A peer serves if it is of a faultless majority, or, where packets are lost,
-//! if it has just answered a write. A long fault does not excuse the loss of a watch to a compaction.
+//! if it has just answered a write. Neither excuses the loss of a watch to a compaction.
 
 mod clients;
 mod go_watches;
@@ -30,13 +30,6 @@ const AFTERMATH: Duration = Duration::from_secs(10);
 /// For how long an answered write shows that its member serves.
 const PROOF_OF_SERVICE: Duration = Duration::from_secs(2);
 
-/// Why a client may fare worse with redirection.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Exception {
-    PeerServes,
-    LongFault,
-}
-
 /// What has become of the naive clients of a run.
 #[derive(Clone, Default)]
 struct Fates(Arc<Mutex<FateRecords>>);
@@ -46,7 +39,7 @@ struct FateRecords {
     /// By client. Those that have died under an exception are left out.
     ends: BTreeMap<String, Result<(), String>>,
     /// Until when an exception applies to the clients of each member.
-    excused_until: BTreeMap<(usize, Exception), Instant>,
+    excused_until: BTreeMap<usize, Instant>,
     /// When each member has last answered a write.
     served_at: BTreeMap<usize, Instant>,
 }
@@ -119,12 +112,10 @@ impl Fates {
         if end.is_ok() && client.starts_with("call") {
             records.served_at.insert(member, net.now());
         }
-        let applies = |exception| {
-            records.excused_until.get(&(member, exception)).is_some_and(|until| *until >= net.now())
-        };
+        let is_excepted =
+            records.excused_until.get(&member).is_some_and(|until| *until >= net.now());
         let is_excused = end.as_ref().is_err_and(|why| {
-            let is_compacted = why.message() == refusal::status(Refusal::Compacted).message();
-            applies(Exception::PeerServes) || applies(Exception::LongFault) && !is_compacted
+            is_excepted && why.message() != refusal::status(Refusal::Compacted).message()
         });
         if !is_excused {
             records.ends.insert(client, end.map_err(|why| why.message().to_owned()));
@@ -145,13 +136,11 @@ impl Fates {
             serving.retain(|_, at| *at > faultless_at && now.since(*at) <= PROOF_OF_SERVICE);
             let excused_until = &mut self.lock().excused_until;
             for at in all {
-                if now.since(faultless_at) >= LONG_FAULT {
-                    excused_until.insert((at, Exception::LongFault), now.after(AFTERMATH));
-                }
-                if hears_serving_peer(&faults, at, members, now)
+                if now.since(faultless_at) >= LONG_FAULT
+                    || hears_serving_peer(&faults, at, members, now)
                     || serving.keys().any(|peer| faults.link(*peer, at).loss > 0)
                 {
-                    excused_until.insert((at, Exception::PeerServes), now.after(AFTERMATH));
+                    excused_until.insert(at, now.after(AFTERMATH));
                 }
             }
         }
