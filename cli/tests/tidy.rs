@@ -302,6 +302,7 @@ fn unsafe_stands_only_where_the_log_is_mapped_and_around_the_ring() {
         "cli/tools/src/name_service.rs",
         "proto/process/src/freeze_guard.rs",
         "proto/storage/src/mapped.rs",
+        "proto/storage/src/data_dir/lock_file.rs",
         "proto/storage/src/disk/map.rs",
         "proto/storage/src/disk/fault.rs",
         "proto/storage/src/tuning/linux.rs",

@@ -2,7 +2,6 @@
 
 use super::common::Common;
 use super::database::write;
-use super::moved::name_format;
 use super::new_member::{NewMember, NewMemberArgs};
 use super::restore;
 use super::source::{Source, contents};
@@ -49,5 +48,5 @@ pub(super) async fn run(common: &Common, args: BackupArgs) -> Result<(), ExitErr
         let bytes = map(&database, common.patience)?;
         restore::state(&member, dir, &bytes).await
     });
-    copy.await.inspect(|()| name_format(common))
+    copy.await
 }

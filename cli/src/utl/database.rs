@@ -12,6 +12,7 @@ use keel_tools::live_keys::revision_error;
 use keel_tools::snapshot_location::SnapshotLocation;
 use keel_tools::{go_errors, progress};
 use keel_wire::files::bbolt::{self, SummaryBuilder, Survey, Trailer};
+use keel_wire::files::restored_dir::{RESTORED_TRANSACTION, has_mark};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
@@ -190,7 +191,7 @@ fn shown(bytes: u64) -> String {
 }
 
 /// Writes a new database file and renames it into the old one's place: after a crash there is one
-/// of them, complete.
+/// of them, complete. The mark of a restore stays.
 pub(super) fn rewrite(
     common: &Common,
     db: &Path,
@@ -201,7 +202,9 @@ pub(super) fn rewrite(
         let shown = shown.clone();
         move |error: io::Error| go_errors::path(verb, &shown, &error)
     };
-    let old = File::open(db).map_err(cannot("open"))?;
+    // NFS grants an exclusive lock only to a writer. A file without write permission can still be replaced.
+    let old = File::options().read(true).write(true).open(db).or_else(|_| File::open(db));
+    let old = old.map_err(cannot("open"))?;
     // An exclusive lock, since the file is about to be replaced. It belongs to the open file, which
     // the mapping keeps.
     lock(&old, true, common.patience).map_err(cannot("lock"))?;
@@ -210,7 +213,11 @@ pub(super) fn rewrite(
     while !survey.step(usize::MAX) {}
     let beside = db.with_file_name("db.tmp.defrag");
     let permissions = fs::metadata(db).map_err(cannot("stat"))?.permissions();
-    let written = write(survey.finish(), &beside);
+    let export = match has_mark(&bytes) {
+        true => survey.finish().at_transaction(RESTORED_TRANSACTION),
+        false => survey.finish(),
+    };
+    let written = write(export, &beside);
     // Windows replaces no file that is mapped, and with the mapping goes the lock.
     if cfg!(windows) {
         drop(bytes);

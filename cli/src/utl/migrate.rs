@@ -3,11 +3,12 @@
 use super::args::Migrate;
 use super::common::Common;
 use super::database::rewrite;
+use super::directory::MemberData;
 use super::source::{Source, database_of, size_of};
 use super::to_etcd::write_etcd;
 use keel_core::Index;
 use keel_storage::EtcdDir;
-use keel_storage::offline::{StoppedDataDir, map};
+use keel_storage::offline::map;
 use keel_tools::exit::ExitError;
 use keel_tools::go_errors;
 use keel_wire::files::bbolt::{Backend, at_version, copy};
@@ -30,7 +31,9 @@ pub(super) fn run(common: &Common, migrate: Migrate) -> Result<(), ExitError> {
     let target = parse(&migrate.target_version).map_err(ExitError::arguments)?;
     let logs = migrate.wal_dir.as_deref();
     match (Source::open_ours(common, &data_dir, logs)?, migrate.output_dir) {
-        (Some(stopped), Some(out)) => return home(common, &stopped, &out, target),
+        (Some(stopped), Some(out)) => {
+            return home(common, MemberData::read(&stopped)?, &out, target);
+        }
         (Some(_), None) => {
             common.logger.info(
                 "nothing to migrate: keel's files have the same format for all versions of etcd; \
@@ -39,9 +42,10 @@ pub(super) fn run(common: &Common, migrate: Migrate) -> Result<(), ExitError> {
             );
             return Ok(());
         }
-        (None, Some(_)) => {
+        (None, Some(out)) => {
             let line = "--output-dir requires a keel data directory: etcd's is changed in place";
-            return Err(ExitError::arguments(line));
+            let restored = Source::read_restored(&data_dir, logs)?;
+            return home(common, restored.ok_or(ExitError::arguments(line))?, &out, target);
         }
         (None, None) => {}
     }
@@ -97,19 +101,14 @@ pub(super) fn run(common: &Common, migrate: Migrate) -> Result<(), ExitError> {
 }
 
 /// Writes a data directory on which etcd of the target version starts.
-fn home(
-    common: &Common,
-    stopped: &StoppedDataDir,
-    out: &str,
-    target: Version,
-) -> Result<(), ExitError> {
+fn home(common: &Common, member: MemberData, out: &str, target: Version) -> Result<(), ExitError> {
     if target > NEWEST {
         return Err(ExitError::new(format!("version {:?} is not supported", long(target))));
     }
     #[cfg(unix)]
     let heir = super::owner::DirOwner::of(Path::new(out));
     let written =
-        write_etcd(&common.logger, stopped, Path::new(out), target, stored(target).as_deref())?;
+        write_etcd(&common.logger, member, Path::new(out), target, stored(target).as_deref())?;
     #[cfg(unix)]
     super::owner::hand_over(common, heir);
     let fields = [

@@ -23,19 +23,11 @@ impl MovedCommand {
     pub async fn run(self, write_out: &str) -> Result<(), ExitError> {
         let common = Common::new(LOCK_TIMEOUT, write_out.to_owned(), Vec::new())?;
         match self {
-            MovedCommand::SnapshotRestore(args) => {
-                restore::run(&common, *args).await.inspect(|()| name_format(&common))
-            }
+            MovedCommand::SnapshotRestore(args) => restore::run(&common, *args).await,
             MovedCommand::SnapshotStatus { words } => {
                 database::status(&common, &words, None, StatusStyle::Etcd35).await
             }
             MovedCommand::Defrag { data_dir } => database::defrag(&common, &data_dir),
         }
     }
-}
-
-/// Whoever has installed only our tools may expect a directory for etcd.
-pub(super) fn name_format(common: &Common) {
-    let text = "the new directory is in keel's format: `etcdutl migrate --output-dir` converts it for etcd";
-    common.logger.info(text, &[]);
 }

@@ -6,16 +6,20 @@ use keel_core::members::Cluster;
 use keel_core::node::begin_anew;
 use keel_core::planner::FileOptions;
 use keel_core::state::Checkpoint;
-use keel_core::{Keys, NodeId, Term};
+use keel_core::{Keys, NodeId, Term, Write};
 use keel_runtime_tokio::offline::advertised_as_listed;
 use keel_storage::LOCK_FILE;
 use keel_storage::offline::NewDataDir;
 use keel_tools::exit::ExitError;
+use keel_tools::progress;
+use keel_wire::files::bbolt::check_names;
+use keel_wire::files::restored_dir::RestoredFiles;
 use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
 use keel_wire::messages::urls;
 use std::fs::{self, DirEntry};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 #[cfg(unix)]
@@ -160,7 +164,6 @@ impl NewMember {
         }
         self.name_alarms(common, &state);
         self.warn_of_kubernetes(common, &state);
-        let id = self.cluster.id;
         let (mut write, checkpoint) = begin_anew(&state, self.cluster.clone());
         // The cluster may get its old id, under which clients such as Patroni refuse a lower term than they have
         // seen. The Unix time exceeds all of those, also at a second restore of one backup. The log still begins
@@ -168,11 +171,52 @@ impl NewMember {
         if let Some(hard) = write.hard.as_mut().filter(|_| self.raise > 0) {
             hard.term = state.term.max(Term(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()));
         }
-        for (member, of) in &checkpoint.cluster.members {
+        drop(state);
+        self.name_members(common);
+        self.finish(common, made, write, checkpoint)
+    }
+
+    /// Writes etcd's files, on which both servers start. Where those would keep keel from starting, it writes keel's.
+    fn finish(
+        &self,
+        common: &Common,
+        mut made: NewDataDir,
+        write: Write,
+        state: Arc<Checkpoint>,
+    ) -> Result<(), ExitError> {
+        let hard = write.hard.unwrap_or_default();
+        let obstacle =
+            match check_names(&state.auth).map(|()| RestoredFiles::of(&state, self.me, hard)) {
+                Err(why) => why,
+                Ok(files) => match made.shortfall(&files, state.kv.usage())? {
+                    Some(shortfall) => {
+                        format!("a directory for both servers does not fit: {shortfall}")
+                    }
+                    None => {
+                        drop(state);
+                        let bar = progress::bytes(files.database.total_len());
+                        let written =
+                            made.finish_for_both_servers(files, |bytes| bar.inc(bytes as u64));
+                        bar.finish_and_clear();
+                        return Ok(written?);
+                    }
+                },
+            };
+        made.finish(self.files(), write, Some(state))?;
+        common.logger.warn(
+            "the new directory is in keel's format, and etcd cannot start on it: `etcdutl migrate \
+             --output-dir` converts it",
+            &[("reason", obstacle.into())],
+        );
+        Ok(())
+    }
+
+    fn name_members(&self, common: &Common) {
+        for (member, of) in &self.cluster.members {
             common.logger.info(
                 "added member",
                 &[
-                    ("cluster-id", format!("{id:x}").into()),
+                    ("cluster-id", format!("{:x}", self.cluster.id).into()),
                     ("local-member-id", "0".into()),
                     ("added-peer-id", member.to_string().into()),
                     ("added-peer-peer-urls", of.peer_urls.clone().into()),
@@ -180,7 +224,6 @@ impl NewMember {
                 ],
             );
         }
-        Ok(made.finish(self.files(), write, Some(checkpoint))?)
     }
 
     /// Warns of each alarm in the state: the new cluster begins with it.
@@ -216,7 +259,7 @@ impl NewMember {
     }
 }
 
-/// Whether a directory is empty, apart from the lock file of a server that failed to start.
+/// Whether a directory is empty, apart from the lock file that a server may have left.
 fn is_empty(dir: &Path) -> bool {
     let is_lock = |entry: io::Result<DirEntry>| entry.is_ok_and(|it| it.file_name() == LOCK_FILE);
     fs::read_dir(dir).is_ok_and(|mut entries| entries.all(is_lock))

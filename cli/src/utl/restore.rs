@@ -1,4 +1,4 @@
-//! `snapshot restore`: turns a snapshot of keel or etcd into the data directory of a keel member.
+//! `snapshot restore`: turns a snapshot of keel or etcd into a data directory on which both servers start.
 
 use super::args::Restore;
 use super::common::Common;
@@ -22,13 +22,13 @@ pub(super) async fn run(common: &Common, restore: Restore) -> Result<(), ExitErr
     let from = SnapshotLocation::parse(from)?;
     let member = NewMember::check(restore.member).await?;
     let log = |msg: &str| {
-        let logs = member.wal_dir.clone().unwrap_or_else(|| member.data_dir.join("member/log"));
+        let logs = member.wal_dir.clone().unwrap_or_else(|| member.data_dir.join("member/wal"));
         let shown = |path: &Path| path.display().to_string().into();
         let fields = [
             ("path", from.to_string().into()),
             ("wal-dir", shown(&logs)),
             ("data-dir", shown(&member.data_dir)),
-            ("snap-dir", shown(&member.data_dir.join("member/state"))),
+            ("snap-dir", shown(&member.data_dir.join("member/snap"))),
             ("initial-memory-map-size", restore.initial_memory_map_size.into()),
         ];
         common.logger.info(msg, &fields);

@@ -29,18 +29,21 @@ pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
     if Path::new(file).exists() {
         return Err(ExitError::new(format!("{file} exists: name another file")));
     }
-    let stopped = Source::open_ours(common, data_dir, wal_dir.as_deref())?;
-    let stopped = stopped
-        .ok_or_else(|| ExitError::new(format!("{data_dir} is not a keel data directory")))?;
     let mut is_damaged = false;
     let mut warn = |error: String| {
         is_damaged = true;
         warn_of_damage(&common.logger, &error);
     };
-    let (state, last_known) = newest_sound(&stopped, &mut warn)?;
-    let partial = match skip_damaged {
-        true => newer_with_gaps(&stopped, state.index, &mut warn)?,
-        false => None,
+    let stopped = Source::open_ours(common, data_dir, wal_dir.as_deref())?;
+    let (state, last_known) = match &stopped {
+        Some(stopped) => newest_sound(stopped, &mut warn)?,
+        None => Source::read_restored(data_dir, wal_dir.as_deref())?
+            .map(|restored| (restored.state, restored.hard.commit))
+            .ok_or_else(|| ExitError::new(format!("{data_dir} is not a keel data directory")))?,
+    };
+    let partial = match stopped.as_ref().filter(|_| *skip_damaged) {
+        Some(stopped) => newer_with_gaps(stopped, state.index, &mut warn)?,
+        None => None,
     };
     let extent = if partial.is_some() { "what is intact" } else { "everything" };
     let state = partial.unwrap_or(state);

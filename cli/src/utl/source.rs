@@ -183,6 +183,16 @@ impl Source {
         open_stopped(common, at, logs.map(Path::new))
     }
 
+    /// Reads a directory that a restore has left, which the commands for keel's directories take too; `None` if the
+    /// path is none.
+    pub(super) fn read_restored(
+        path: &str,
+        logs: Option<&str>,
+    ) -> Result<Option<MemberData>, ExitError> {
+        let etcds = Some(EtcdDir::of(Path::new(path), logs.map(Path::new)));
+        etcds.filter(EtcdDir::is_restored).map(|it| MemberData::import(it.copy()?)).transpose()
+    }
+
     /// The buckets of its database, and the size of the database file if there is one.
     pub(super) fn buckets(&self, common: &Common) -> Result<(Vec<Bucket>, Option<u64>), ExitError> {
         match self {

@@ -6,7 +6,6 @@ use super::source::contents;
 use keel_core::members::minor;
 use keel_core::{HardState, Index, RawEntry};
 use keel_host::Logger;
-use keel_storage::offline::StoppedDataDir;
 use keel_storage::portable::{create_private_dir, private_file, sync_dir};
 use keel_tools::exit::ExitError;
 use keel_tools::go_errors;
@@ -30,7 +29,7 @@ pub(super) struct WrittenDir {
 /// the database; `None` before 3.6.
 pub(super) fn write_etcd(
     logger: &Logger,
-    stopped: &StoppedDataDir,
+    member: MemberData,
     out: &Path,
     target: (u64, u64),
     version: Option<&str>,
@@ -40,7 +39,7 @@ pub(super) fn write_etcd(
         return Err(ExitError::new(format!("output-dir {shown:?} not empty or could not be read")));
     }
     let MemberData { state, owner: (cluster, me), hard, pending, etcds, .. } =
-        MemberData::read(stopped)?.reported(logger);
+        member.reported(logger);
     etcds.map_or(Ok(()), |etcds| etcds.refuse_v2_data())?;
     if state.index == Index(0) {
         return Err(ExitError::new(

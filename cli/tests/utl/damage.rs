@@ -121,11 +121,14 @@ fn a_source_is_never_written() {
     let out = temp_dir();
     let data = out.path().join("restored").display().to_string();
     etcdutl(dir.path()).ok(&["snapshot", "restore", "s.db", "--data-dir", &data]);
+    fixtures::keel_data_dir(&out.path().join("ours"));
     let made = listing(out.path());
     etcdutl(out.path()).ok("snapshot status restored");
     etcdutl(out.path()).ok("hashkv restored");
-    etcdutl(out.path()).ok("defrag --data-dir restored");
-    etcdutl(out.path()).ok("migrate --data-dir restored --target-version 3.6");
+    etcdutl(out.path()).ok("snapshot status ours");
+    etcdutl(out.path()).ok("hashkv ours");
+    etcdutl(out.path()).ok("defrag --data-dir ours");
+    etcdutl(out.path()).ok("migrate --data-dir ours --target-version 3.6");
     assert_eq!(listing(dir.path()), seen);
     assert_eq!(listing(out.path()), made);
 }

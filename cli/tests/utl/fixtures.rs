@@ -3,11 +3,16 @@
 use bytes::Bytes;
 use keel_core::entry::EntryKind;
 use keel_core::members::Cluster;
+use keel_core::node::reborn;
+use keel_core::planner::FileOptions;
 use keel_core::{HardState, Index, RawEntry};
+use keel_storage::offline::NewDataDir;
 use keel_testing::files;
 use keel_wire::files::bbolt::Backend;
 use keel_wire::files::wal::{Snapshot, WalRecord, WalWriter};
+use keel_wire::files::{MemorySpill, restore};
 use keel_wire::messages::bootstrap;
+use keel_wire::messages::initial_cluster::InitialCluster;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -55,6 +60,19 @@ pub(crate) fn make(dir: &Path) {
         put("kflipped.db", &flipped(&ours));
         data_dir(&dir.join("kd"), &ours[..ours.len() - 32]);
     }
+}
+
+/// Creates a data directory in keel's own format, whose only checkpoint has the snapshot's state.
+pub(crate) fn keel_data_dir(dir: &Path) {
+    let initial = InitialCluster::parse("default=http://localhost:2380").expect("it is valid");
+    let cluster = initial.cluster("etcd-cluster").expect("it is valid");
+    let node = *cluster.members.keys().next().expect("it has a member");
+    let options = FileOptions { cluster: cluster.id, node, ..FileOptions::default() };
+    let (file, mut spill) = (snapshot(), MemorySpill::default());
+    let state = futures_lite::future::block_on(restore::snapshot(cluster.id, &file, &mut spill));
+    let (write, state) = reborn(state.expect("the snapshot is intact"), cluster);
+    let made = NewDataDir::begin(dir, None).expect("there is room");
+    made.finish(options, write, Some(state)).expect("there is room");
 }
 
 /// Size of a database page, in bytes.

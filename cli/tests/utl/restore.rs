@@ -153,7 +153,9 @@ fn what_root_restores_belongs_to_whoever_has_the_directory_above() {
     files::write(dir.path().join("s.db"), fixtures::snapshot());
     let dirs = ["--data-dir=home/new/data", "--wal-dir=home/logs"];
     etcdutl(dir.path()).ok(&[&["snapshot", "restore", "s.db"], &dirs[..]].concat());
-    for path in ["new", "new/data/member/state/manifest", "logs", "logs/0000000000000001.segment"] {
+    for path in
+        ["new", "new/data/member/snap/db", "logs", "logs/0000000000000000-0000000000000000.wal"]
+    {
         let owner = std::fs::metadata(home.join(path)).expect(path);
         assert_eq!((owner.uid(), owner.gid()), (65532, 65533), "{path}");
     }

@@ -55,7 +55,11 @@ fn etcdutl_prints_what_etcds_prints() {
 fn what_lies_in_files_is_shown() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/utl/inspect.txt");
     let text = files::read_to_string(&path);
-    let output = run(&text, &program("etcdutl"));
+    let make = |dir: &Path| {
+        fixtures::make(dir);
+        fixtures::keel_data_dir(&dir.join("ours"));
+    };
+    let output = Runner::on_files(&program("etcdutl"), make).run(&text);
     if std::env::var_os("REWRITE").is_some() {
         files::write(&path, output);
     } else {

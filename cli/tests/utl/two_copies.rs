@@ -221,7 +221,7 @@ fn a_stale_database_is_not_restored_and_a_suspended_rollback_is_migrated() {
 
         // etcd is barred, and what is left of its log means nothing.
         fixtures::data_dir(&dir.join("data"), &plain());
-        etcdutl(dir).ok("snapshot restore etcds/member/snap/db --skip-hash-check --data-dir=new");
+        fixtures::keel_data_dir(&dir.join("new"));
         fs::copy(dir.join("new/member/snap/db"), dir.join(DATABASE))
             .expect("the file can be copied");
         etcdutl(dir).ok("migrate --data-dir=data --target-version=3.7 --output-dir=home");

@@ -92,6 +92,10 @@ impl ServerSetup {
             dir = dir.with_server_logs(logs)?;
         }
         dir.check_layout(&logger)?;
+        // No start script decides for the autopilot.
+        if config.autopilot.is_none() {
+            dir.trace_failed_start();
+        }
         if config.gates.contains(&UNSAFE_NO_FSYNC) {
             logger.warn(
                 "--unsafe-no-fsync is set: a crash of this machine can lose acknowledged writes and \

@@ -4,8 +4,12 @@
 mod autopilot_note;
 pub(crate) mod change;
 mod deployment_stamp;
+#[cfg(unix)]
+pub(crate) mod failed_start;
 mod identity;
 mod layout;
+#[cfg(unix)]
+mod lock_file;
 #[cfg(unix)]
 mod server;
 pub(crate) mod stand_ins;
@@ -36,7 +40,7 @@ use std::thread;
 use std::time::Duration;
 
 /// The file that a server locks. This process opens it only once: closing any descriptor of it
-/// would release the lock.
+/// would release the lock. A server that ends removes it, unless another one may be waiting for it.
 pub const LOCK_FILE: &str = "keel.lock";
 
 /// The member's directory, and those inside it for the log segments and the state files.
@@ -55,7 +59,10 @@ const LOCK_ATTEMPTS: usize = 100;
 pub struct DataDir {
     path: PathBuf,
     log_dir: Option<PathBuf>,
-    /// The descriptors that hold the locks.
+    /// Before the locks, which have to outlive it.
+    #[cfg(unix)]
+    server: server::ServerHold,
+    /// The descriptors that hold the locks of the directories.
     locks: Vec<fs::File>,
     syncs_files: bool,
 }
@@ -68,12 +75,7 @@ impl DataDir {
     /// Names the directory that another process has locked, or that cannot be created.
     pub fn lock(path: &Path) -> Result<DataDir, Failure> {
         let lock = lock("--data-dir", path)?;
-        Ok(DataDir {
-            path: path.to_path_buf(),
-            log_dir: None,
-            locks: vec![lock],
-            syncs_files: true,
-        })
+        Ok(DataDir { locks: vec![lock], ..DataDir::borrowed(path, None) })
     }
 
     /// Creates and locks a separate directory for the log.
@@ -111,6 +113,8 @@ impl DataDir {
         DataDir {
             path: path.to_path_buf(),
             log_dir: logs.map(Path::to_path_buf),
+            #[cfg(unix)]
+            server: server::ServerHold::default(),
             locks: Vec::new(),
             syncs_files: true,
         }

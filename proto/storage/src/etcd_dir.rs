@@ -1,6 +1,6 @@
 //! The data directory of an etcd member that is stopped.
 
-use crate::data_dir::{LOCK_FILE, Layout, is_stand_in_file};
+use crate::data_dir::is_stand_in_file;
 use crate::mapped::map_locked;
 use crate::offline::lock;
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use keel_wire::files::Spill;
 use keel_wire::files::bbolt::Backend;
 use keel_wire::files::import::{Imported, newer_database};
 use keel_wire::files::names::{file_name, parse_file_name};
+use keel_wire::files::restored_dir::has_mark;
 use keel_wire::files::wal::{Wal, parse_name};
 use std::fs;
 use std::io;
@@ -40,12 +41,15 @@ impl EtcdDir {
     #[must_use]
     pub fn is_there(&self) -> bool {
         let (database, wal) = (self.database_path(), self.snap.with_file_name("wal"));
-        // With `--wal-dir` at etcd's default, that directory is locked before anything is marked.
-        if !(Layout { dir: &self.dir, logs: None }).is_marked() && !wal.join(LOCK_FILE).exists() {
-            return database.exists() || wal.exists();
-        }
         database.exists() && !is_stand_in_file(&database)
             || list_dir(&wal).is_ok_and(|paths| paths.iter().any(|path| is_log_file(path)))
+    }
+
+    /// Whether the database has the mark of a restore, so that no etcd has run on it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_restored(&self) -> bool {
+        map_etcd_file(&self.database_path(), ETCD_LOCK_TIMEOUT).is_ok_and(|bytes| has_mark(&bytes))
     }
 
     /// The path of the database.

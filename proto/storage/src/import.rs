@@ -1,9 +1,11 @@
 //! What the import of etcd's directory needs of the file system. The import itself is a step of a server's start.
 
 use crate::data_dir::change::{DirChange, make_all};
+use crate::data_dir::failed_start::remove_blank_database;
 use crate::data_dir::volume::{copies_home, finish_move, rename};
 use crate::data_dir::{
-    LockWait, MEMBER_DIR, lock_for_server, log_waiting_once, segments_in, stand_ins, sync_dir,
+    Layout, LockWait, MEMBER_DIR, lock_for_server, log_waiting_once, segments_in, stand_ins,
+    sync_dir,
 };
 use crate::etcd_dir::{EtcdDir, import_failure, list_dir};
 use keel_core::rollback::EtcdFile;
@@ -25,14 +27,17 @@ pub fn claim_etcd_files(
     finish_move(&dir.join(MEMBER_DIR))?;
     let etcds = EtcdDir::of(dir, logs);
     if etcds.log_files().is_empty() {
-        stand_ins::repair_database(dir)?;
+        stand_ins::repair_database(dir, logs)?;
     }
-    let is_unclaimed = etcds.is_there() && !etcds.path_of(EtcdFile::Marker).exists();
-    end_legacy_import(dir, logs.filter(|_| is_unclaimed))?;
+    let is_unclaimed = || etcds.is_there() && !etcds.path_of(EtcdFile::Marker).exists();
+    end_legacy_import(dir, logs.filter(|_| is_unclaimed()))?;
     wait_for_etcd(&etcds, dir, wait, logger)?;
-    if !is_unclaimed {
+    remove_blank_database(dir, logs)?;
+    if !is_unclaimed() {
         return Ok(());
     }
+    // What lies in the log's directory is judged when that is locked.
+    let logs = logs.filter(|_| Layout { dir, logs }.misplaced_restored_log().is_none());
     let segments =
         segments_in(logs.unwrap_or(&dir.join("member/log")))?.into_iter().map(|(_, path)| path);
     if let Some(ours) = list_dir(&dir.join("member/state"))?.into_iter().chain(segments).next() {
@@ -70,8 +75,8 @@ fn wait_for_etcd(
     logger: &Logger,
 ) -> Result<(), Failure> {
     let path = etcds.database_path();
-    // An error is reported later, when the file is read.
-    let Ok(database) = fs::File::open(&path) else { return Ok(()) };
+    // NFS grants an exclusive lock only to a writer. An error is reported later, when the file is read.
+    let Ok(database) = fs::File::options().write(true).open(&path) else { return Ok(()) };
     let taken =
         lock_for_server(|how| flock(&database, how), wait, &mut log_waiting_once(dir, logger));
     taken.map_err(|error| import_failure("lock", &path, &error.into()))

@@ -4,10 +4,13 @@
 //!   chunks of the state, while it is made ─► StateSpill ─┐
 //!   the finished state ─► log, other chunks, manifest ───┴─► Planner ─► BackgroundWriter ─► NewFiles
 //! ```
+//!
+//! A restore ends otherwise: it writes etcd's files from the finished state, and removes the state files.
 
 mod background;
 mod early_sync;
 mod files;
+mod for_both_servers;
 mod state_spill;
 
 pub use state_spill::StateSpill;
@@ -21,6 +24,7 @@ use keel_core::planner::FileOptions;
 use keel_core::state::Checkpoint;
 use keel_core::{Mark, Planner, Write};
 use keel_host::Failure;
+use keel_host::disk::DiskFailure;
 use keel_wire::files::Spill;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -98,10 +102,14 @@ impl NewDataDir {
             self.writer.files()?.carry_out_all(&plan.ops)?;
         }
         self.writer.files()?.dir.layout().complete()?;
-        // The directory's name must be as durable as its contents.
-        let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        Ok(sync_dir(parent.unwrap_or(Path::new(".")))?)
+        Ok(sync_name(&self.path)?)
     }
+}
+
+/// Makes a new directory's name as durable as its contents.
+fn sync_name(dir: &Path) -> Result<(), DiskFailure> {
+    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+    sync_dir(parent.unwrap_or(Path::new(".")))
 }
 
 /// The planner of a new directory.

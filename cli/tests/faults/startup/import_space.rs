@@ -52,3 +52,38 @@ fn an_import_needs_room_for_one_copy_and_is_refused_before_it_writes() {
         assert_has_key(&server);
     });
 }
+
+#[test]
+fn a_restore_on_a_disk_without_room_for_the_import_writes_keels_files_and_says_so() {
+    let (from, to) = (temp_dir(), temp_dir());
+    let disk = small_disk(&to.path().join("data"), 1 << 30);
+    let (data, runtime) = (disk.path_from_outside(), runtimes()[0]);
+    block_on(async {
+        let source = with_a_key(launch(from.path(), runtime)).await;
+        let value = "v".repeat(256 << 10);
+        for nth in 0..32 {
+            put(source.endpoint(), &nth.to_string(), &value).await;
+        }
+        source.ctl().ok("snapshot save s.db");
+        let launch = launch(to.path(), runtime).wrapped_in(&disk.enter());
+        let url = launch.peer_url();
+        let restore = format!(
+            "snapshot restore s.db --data-dir={} --name=r --initial-cluster=r={url} \
+             --initial-advertise-peer-urls={url}",
+            data.display()
+        );
+        // The last size has the least room with which the tool chooses etcd's files.
+        for mebibytes in 40.. {
+            disk.resize(Some(mebibytes << 20)).expect("the disk is mounted");
+            let output = etcdutl(from.path()).run(&restore);
+            let is_keels = data.join("member/state").exists();
+            assert_eq!(output.exits_with(0).stderr.contains("etcd cannot start on it"), is_keels);
+            assert!(is_keels || mebibytes > 40, "the first size is too small");
+            assert_has_key(&Server::launch(launch.clone()).await);
+            if !is_keels {
+                break;
+            }
+            files::remove_dir_all(data.join("member"));
+        }
+    });
+}

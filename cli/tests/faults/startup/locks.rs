@@ -67,3 +67,23 @@ fn a_directory_in_use_is_waited_for_and_the_log_says_so_once() {
         });
     }
 }
+
+/// A released server on another host opens the file, waits for its lock, and never looks at the name again.
+#[test]
+fn the_lock_file_goes_with_its_server_unless_another_one_has_opened_it() {
+    on_each_runtime(async |launch| {
+        let path = launch.data_dir().join(LOCK_FILE);
+        let lock = |file: &File| fcntl_lock(file, FlockOperation::NonBlockingLockExclusive);
+        let mut server = Server::launch(launch.clone()).await;
+        let standby = File::options().write(true).open(&path).expect("a running server has it");
+        lock(&standby).expect_err("the server holds it");
+        server.stop_cleanly();
+        lock(&standby).expect("the server has ended");
+
+        let mut next = waiting(launch, DIRECTORY).await;
+        drop(standby);
+        next.ready().await;
+        next.stop_cleanly();
+        assert!(!path.exists());
+    });
+}

@@ -102,7 +102,8 @@ fn another_members_log_is_refused_before_anything_is_converted() {
         let error = server.respawn().refusal().await;
         assert_contains(&error, "belongs to another member");
         let changed = (&before ^ &contents()).into_iter().map(|(path, _)| path);
-        // The kill may have left a segment half made.
+        // The kill has left the lock files, and perhaps a segment half made.
+        let changed = changed.filter(|it| !it.ends_with(keel_storage::LOCK_FILE));
         let changed: Vec<_> = changed.filter(|it| it.extension() != Some("tmp".as_ref())).collect();
         assert!(changed.is_empty(), "the refusal has changed {changed:?}");
     });

@@ -1,7 +1,6 @@
 //! A moment of an archive goes on in a real etcd.
 
 use crate::snapshot::hash;
-use crate::takeover::take_home;
 use crate::{start, with_peers};
 use keel_storage::compression::decompress;
 use keel_testing::calls::{ask, put};
@@ -32,7 +31,6 @@ fn a_restored_directory_runs_in_a_real_etcd() {
         server.stop();
 
         restore.ok("--data-dir second/data");
-        take_home(&dir.path().join("second/data"), "3.7");
         let theirs = start("second", &peers.etcd, dir.path(), &[]).await;
         assert_eq!(hash(theirs.endpoint()).await, before);
         assert_eq!(put(theirs.endpoint(), "key0", "newer").await, before.1 + 1);

@@ -10,6 +10,7 @@ use keel_wire::files::bbolt::Backend;
 use keel_wire::files::import::{Imported, check_fit, import_stream};
 use keel_wire::files::names::file_name;
 use keel_wire::files::restore::cluster;
+use keel_wire::files::restored_dir::RESTORED_TRANSACTION;
 use keel_wire::files::wal::{Snapshot, WalStream, is_snap_intact};
 use keel_wire::files::{FileError, Spill, v2_data};
 use keel_wire::messages::VERSION;
@@ -201,6 +202,14 @@ impl EtcdCopy {
         let Some(imported) = marker.as_deref().and_then(imported_database) else { return true };
         let found = self.database.as_ref().map(|it| (it.transaction, it.last.0.0));
         found.is_some_and(|found| found != imported && found.0 != OWN_TRANSACTION)
+    }
+
+    /// Whether the files are as a restore has left them: the database has its mark, and no entry follows.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_restored(&self) -> bool {
+        let is_marked = |it: &&EtcdDatabase| it.transaction == RESTORED_TRANSACTION;
+        self.database.as_ref().filter(is_marked).is_some_and(|it| it.last.0 == self.log.last().0)
     }
 
     /// Refuses data of the v2 API, as etcd 3.6 does: no files that keel writes would have it.

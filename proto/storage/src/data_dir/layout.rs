@@ -126,6 +126,7 @@ impl Layout<'_> {
             let may_have_log = has_guard || self.state_home().is_dir() || logs.starts_with(&dir);
             return match segments.is_empty() {
                 true if has_guard => Err(LayoutError::LogOfFormat1Missing { dir, logs }),
+                true if self.has_only_etcds_log() => Err(LayoutError::ForeignLog { dir, logs }),
                 true => Ok(()),
                 false if is_all_format_1 && may_have_log => Ok(()),
                 false => Err(LayoutError::ForeignLog { dir, logs }),
@@ -158,7 +159,40 @@ impl Layout<'_> {
         })
     }
 
-    /// A restore without `--wal-dir` leaves its log in the data directory. In format 1 only that tells it
+    /// Whether etcd's log has outlived its data directory, which was wiped or is not mounted.
+    fn has_only_etcds_log(self) -> bool {
+        let etcds = EtcdDir::of(self.dir, self.logs);
+        self.logs.is_some() && !etcds.database_path().exists() && !etcds.log_files().is_empty()
+    }
+
+    /// The log of a restore that lacked the server's `--wal-dir`, while no server has touched the files.
+    pub(crate) fn misplaced_restored_log(self) -> Option<PathBuf> {
+        let (logs, inside) = (self.logs?, EtcdDir::of(self.dir, None));
+        let [file] = <[PathBuf; 1]>::try_from(inside.log_files()).ok()?;
+        let is_in_place = file.parent()?.canonicalize().ok() == logs.canonicalize().ok();
+        (!is_in_place && !self.rollback_marker().exists() && inside.is_restored()).then_some(file)
+    }
+
+    /// The changes that move that log into an empty `--wal-dir`, or finish that. Any other log there is the lost
+    /// member's, which has the same ids and must not be replayed.
+    pub(super) fn restored_log_relocation(self) -> Result<Vec<DirChange>, LayoutError> {
+        let Some(from) = self.misplaced_restored_log() else { return Ok(Vec::new()) };
+        let logs = self.log_home();
+        let to = logs.join(from.file_name().expect("a file has a name"));
+        let is_copy = |it: &PathBuf| *it == to && fs::read(it).ok() == fs::read(&from).ok();
+        let has_own = !segments_in(&logs).map_err(LayoutError::Unreadable)?.is_empty();
+        if has_own || !EtcdDir::of(self.dir, self.logs).log_files().iter().all(is_copy) {
+            return Err(LayoutError::LogInside { inside: from.with_file_name(""), logs });
+        }
+        let temporary = to.with_added_extension("tmp");
+        Ok(vec![
+            DirChange::Copy { from: from.clone(), to: temporary.clone() },
+            DirChange::Rename { from: temporary, to },
+            DirChange::Remove(from),
+        ])
+    }
+
+    /// A restore in keel's format without `--wal-dir` leaves its log in the data directory. In format 1 only that tells it
     /// from the log that the lost member has left.
     fn check_no_log_inside(self) -> Result<(), LayoutError> {
         let Some(logs) = self.logs else { return Ok(()) };
@@ -254,7 +288,7 @@ impl Layout<'_> {
     /// [`complete`](Layout::complete). A separate directory of the log is not changed yet.
     pub(crate) fn begin_restore(self) -> Result<(), DiskFailure> {
         make_all(&DirIdentity::unique(DirStage::Restoring).write(&self.state_home()))?;
-        make_all(&stand_ins::missing_in(self.dir))
+        make_all(&stand_ins::missing_in(self.dir, None))
     }
 
     /// Records that the directory holds a member, after it was begun and got its log.
@@ -288,18 +322,13 @@ impl Layout<'_> {
             identity
         });
         if !EtcdDir::of(self.dir, self.logs).is_in_rollback_mode() {
-            changes.extend(self.missing_stand_ins());
+            changes.extend(stand_ins::missing_in(self.dir, self.logs));
         }
         let log = DirIdentity::read(&self.log_home()).ok().flatten();
         if log.is_none_or(|log| log.id != identity.id) {
             changes.extend(DirIdentity::used(identity.id).write(&self.log_home()));
         }
         (identity, changes)
-    }
-
-    fn missing_stand_ins(self) -> Vec<DirChange> {
-        let apart = self.logs.into_iter().flat_map(stand_ins::missing_in_log_dir);
-        stand_ins::missing_in(self.dir).into_iter().chain(apart).collect()
     }
 
     /// Makes a directory one on which no etcd starts, with the first change that it makes to etcd's files.

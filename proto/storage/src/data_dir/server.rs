@@ -6,13 +6,15 @@
 //! the first one is local to each host, and the second one is visible to all hosts.
 
 use super::change::make_all;
-use super::{DataDir, lock_failure, lock_record, lock_with_retries, open, open_lock_file, tried};
+use super::failed_start::FailedStartTrace;
+use super::lock_file::LockFile;
+use super::{DataDir, lock_failure, lock_record, lock_with_retries, open, tried};
 use keel_host::{Failure, Logger};
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use rustix::io::Errno;
 use std::fs::{self, TryLockError};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// How long a server waits for another one that uses its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +23,26 @@ pub enum LockWait {
     Unlimited,
     /// For a moment: it may be about to end.
     Short,
+}
+
+/// What a server undoes or leaves when it gives up its directories, in this order.
+#[derive(Debug, Default)]
+pub(super) struct ServerHold {
+    log_lock_file: Option<LockFile>,
+    new_log_dir: Option<NewDir>,
+    failed_start: Option<FailedStartTrace>,
+    #[expect(dead_code, reason = "it is only dropped")]
+    lock_file: Option<LockFile>,
+}
+
+/// A directory that this process has created. It is removed if it stays empty, since etcd creates it with the log.
+#[derive(Debug)]
+struct NewDir(PathBuf);
+
+impl Drop for NewDir {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir(&self.0);
+    }
 }
 
 impl DataDir {
@@ -45,21 +67,14 @@ impl DataDir {
         warn_of_rights(path, logger);
         lock_for_server(|how| flock(&dir, how), wait, &mut on_wait)
             .map_err(|error| lock_failure(flag, path, error))?;
-        let file = open_lock_file(flag, path)?;
-        check_mappings(flag, path, &file)?;
-        match lock_for_server(|how| fcntl_lock(&file, how), wait, &mut on_wait) {
-            Err(error) if is_lock_unsupported(&error) => {
-                let fields = [("error", error.to_string().into())];
-                logger.warn("no lock keeps other hosts from using the data directory", &fields);
-            }
-            taken => taken.map_err(|error| lock_failure(flag, path, error))?,
+        let lock = |file: &_| lock_for_server(|how| fcntl_lock(file, how), wait, &mut on_wait);
+        let lock_file = LockFile::take(flag, path, lock)?;
+        if let Some(error) = &lock_file.unsupported {
+            let fields = [("error", error.as_str().into())];
+            logger.warn("no lock keeps other hosts from using the data directory", &fields);
         }
-        Ok(DataDir {
-            path: path.to_path_buf(),
-            log_dir: None,
-            locks: vec![dir, file],
-            syncs_files: true,
-        })
+        let server = ServerHold { lock_file: Some(lock_file), ..ServerHold::default() };
+        Ok(DataDir { server, locks: vec![dir], ..DataDir::borrowed(path, None) })
     }
 
     /// Creates and locks a separate directory for the log of a server.
@@ -68,16 +83,20 @@ impl DataDir {
     ///
     /// The same as [`DataDir::lock`].
     pub fn with_server_logs(self, path: &Path) -> Result<DataDir, Failure> {
+        let is_new = !path.exists();
         let mut dir = self.with_logs(path)?;
-        let file = open_lock_file("--wal-dir", path)?;
-        check_mappings("--wal-dir", path, &file)?;
+        dir.server.new_log_dir = is_new.then(|| NewDir(path.to_path_buf()));
         let how = FlockOperation::NonBlockingLockExclusive;
-        match lock_with_retries(|| lock_record(&file, how)) {
-            Err(error) if is_lock_unsupported(&error) => {}
-            taken => taken.map_err(|error| lock_failure("--wal-dir", path, error))?,
-        }
-        dir.locks.push(file);
+        let lock = |file: &_| lock_with_retries(|| lock_record(file, how));
+        dir.server.log_lock_file = Some(LockFile::take("--wal-dir", path, lock)?);
         Ok(dir)
+    }
+
+    /// If the server stores nothing, the directory will look to start scripts as after a failed first start of etcd.
+    #[doc(hidden)]
+    pub fn trace_failed_start(&mut self) {
+        let (dir, logs) = (self.path.clone(), self.log_dir.clone());
+        self.server.failed_start = Some(FailedStartTrace { dir, logs });
     }
 
     /// Refuses files that may be whole, but not as they were named. Damage is left to the recovery, where
@@ -87,7 +106,8 @@ impl DataDir {
     ///
     /// Names the flag that is missing or wrong.
     pub fn check_layout(&self, logger: &Logger) -> Result<(), Failure> {
-        let relocation = self.layout().log_relocation()?;
+        let mut relocation = self.layout().restored_log_relocation()?;
+        relocation.extend(self.layout().log_relocation()?);
         if !relocation.is_empty() {
             logger.info("moving the log from the data directory to --wal-dir", &[]);
             make_all(&relocation)?;
@@ -102,17 +122,6 @@ impl DataDir {
         }
         Ok(())
     }
-}
-
-/// A new member maps nothing at first, so it would take writes that its next start cannot read.
-fn check_mappings(flag: &str, dir: &Path, file: &fs::File) -> Result<(), Failure> {
-    if crate::mapped::refuses_mappings(file) {
-        return Err(Failure::new(format!(
-            "{flag}: the file system of {} cannot map files into memory: use another, or mount it without direct_io",
-            dir.display()
-        )));
-    }
-    Ok(())
 }
 
 /// Warns if other users of this machine may enter the data directory.
@@ -172,27 +181,9 @@ pub(crate) fn lock_for_server(
     }
 }
 
-/// Whether the error means that the file system does not support such locks.
-fn is_lock_unsupported(error: &TryLockError) -> bool {
-    let TryLockError::Error(error) = error else { return false };
-    let error = Errno::from_io_error(error);
-    matches!(error, Some(Errno::NOLCK | Errno::NOSYS | Errno::OPNOTSUPP | Errno::INVAL))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    #[cfg(target_os = "linux")]
-    fn a_file_that_cannot_be_mapped_is_refused_and_an_empty_one_is_not() {
-        for (file, is_refused) in
-            [(fs::File::open("/dev/null"), true), (tempfile::tempfile(), false)]
-        {
-            let checked = check_mappings("--data-dir", Path::new("d"), &file.expect("it opens"));
-            assert_eq!(checked.is_err(), is_refused);
-        }
-    }
 
     #[test]
     fn a_directory_that_others_may_enter_is_reported_in_etcds_words() {

@@ -7,8 +7,8 @@
 //!
 //! While the way back to etcd is open, the real files are there instead.
 
-use super::MEMBER_DIR;
 use super::change::{DirChange, make_all};
+use super::{Layout, MEMBER_DIR};
 use keel_host::disk::DiskFailure;
 use std::fs;
 use std::io::{self, Read, Write};
@@ -68,12 +68,12 @@ pub(super) fn has_guard_of_format_1(dir: &Path) -> bool {
     dir.join(MEMBER_DIR).join("snap").is_file()
 }
 
-/// The changes that add those which a data directory lacks. The log's comes first: in data format 1
-/// `member/snap` is a file that stops etcd, and that has to go.
-pub(super) fn missing_in(dir: &Path) -> Vec<DirChange> {
+/// The changes that add those which a data directory and a separate directory of its log lack. The log's comes first:
+/// in data format 1 `member/snap` is a file that stops etcd, and that has to go.
+pub(super) fn missing_in(dir: &Path, logs: Option<&Path>) -> Vec<DirChange> {
     let member = dir.join(MEMBER_DIR);
     let (wal, snap) = (member.join("wal"), member.join("snap"));
-    let mut changes = missing(&wal, WAL_STAND_IN);
+    let mut changes = missing(logs.unwrap_or(&wal), WAL_STAND_IN);
     if has_guard_of_format_1(dir) {
         changes.push(DirChange::Remove(snap.clone()));
     }
@@ -100,12 +100,13 @@ pub(super) fn replace_database(dir: &Path) -> Result<(), DiskFailure> {
 
 /// Rewrites the database's stand-in if it is damaged: it would pass for etcd's data. Beside the log's stand-in, a
 /// file that is too short for bbolt's two meta pages is nothing else.
-pub(crate) fn repair_database(dir: &Path) -> Result<(), DiskFailure> {
+pub(crate) fn repair_database(dir: &Path, logs: Option<&Path>) -> Result<(), DiskFailure> {
     const META_PAGES: u64 = 2 * 4096;
     let member = dir.join(MEMBER_DIR);
     let is_short =
         member.join("snap/db").metadata().is_ok_and(|it| it.is_file() && it.len() < META_PAGES);
-    if is_short && !has_database(dir) && member.join("wal").join(WAL_STAND_IN).exists() {
+    let has_logs = logs.unwrap_or(&member.join("wal")).join(WAL_STAND_IN).exists();
+    if is_short && !has_database(dir) && has_logs && (Layout { dir, logs }).is_marked() {
         replace_database(dir)?;
     }
     Ok(())
@@ -130,11 +131,6 @@ fn has_other_names(about: &fs::Metadata) -> bool {
 #[cfg(not(unix))]
 fn has_other_names(_: &fs::Metadata) -> bool {
     true
-}
-
-/// The same as [`missing_in`] for a separate directory of the log, which an etcd would remove when it finds no log there.
-pub(super) fn missing_in_log_dir(logs: &Path) -> Vec<DirChange> {
-    missing(logs, WAL_STAND_IN)
 }
 
 fn missing(home: &Path, name: &str) -> Vec<DirChange> {

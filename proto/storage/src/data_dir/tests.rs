@@ -84,7 +84,7 @@ impl TestMember {
 
     /// Whether etcd finds a file for its directory, or a log that it cannot read.
     fn stops_etcd(&self) -> bool {
-        let wal = self.dir.join("member/wal").join(WAL_STAND_IN);
+        let wal = self.logs.clone().unwrap_or(self.dir.join("member/wal")).join(WAL_STAND_IN);
         self.dir.join("member/snap").is_file() || is_stand_in_file(&wal)
     }
 }

@@ -33,6 +33,12 @@ impl NewFiles {
         Ok(())
     }
 
+    /// Closes all files, which are about to be removed.
+    pub(super) fn close_all(&mut self) {
+        self.early = EarlySync::default();
+        self.open.clear();
+    }
+
     pub(super) fn carry_out_all(&mut self, ops: &[DiskOp]) -> Result<(), DiskFailure> {
         ops.iter().try_for_each(|op| self.carry_out(op))
     }

@@ -11,8 +11,10 @@ use crate::files::wal::{Wal, WalStream, applied_config};
 use crate::files::{FileError, Spill, SpilledReplay};
 use crate::messages::convert::decode_entry;
 use futures_lite::future::yield_now;
+use keel_core::disk_budget::Demand;
 use keel_core::members::Cluster;
 use keel_core::node::{EntryReplay, Restored};
+use keel_core::planner::FileOptions;
 use keel_core::raft::Configuration;
 use keel_core::{Boot, Config, Entry, HardState, Index, NodeId, RawEntry, Write};
 
@@ -21,6 +23,9 @@ const TAIL_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// About what a parsed entry takes besides its bytes.
 const ENTRY_OVERHEAD: usize = 256;
 const ENTRIES_PER_YIELD: usize = 1024;
+/// About what a chunk adds to each of its records.
+#[doc(hidden)]
+pub const RECORD_OVERHEAD: u64 = 24;
 
 /// The content of an etcd member's files.
 #[derive(Debug)]
@@ -42,6 +47,15 @@ impl Imported {
         let hard = self.write.hard.unwrap_or_default();
         Boot { hard, checkpoint: self.state, entries: self.write.entries, unwritten: None }
     }
+}
+
+/// The disk space that an import of so many bytes needs. The last state file may stay nearly empty. A first import
+/// also needs the next one, or the member would begin on a full disk.
+#[doc(hidden)]
+#[must_use]
+pub fn import_demand(bytes: u64, is_first: bool, options: &FileOptions) -> Demand {
+    let spare_files: u64 = if is_first { 2 } else { 1 };
+    Demand::state(bytes + spare_files * bytes.min(options.state_bytes))
 }
 
 /// The index of a snapshot that the member has received but not installed, if there is one: it is

@@ -5,6 +5,8 @@ mod error;
 pub mod import;
 pub mod names;
 pub mod restore;
+#[doc(hidden)]
+pub mod restored_dir;
 mod spill;
 #[doc(hidden)]
 pub mod v2_data;

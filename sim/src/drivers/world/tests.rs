@@ -1,12 +1,18 @@
 //! Cuts a member's power at every transition of the start-up state machine.
 
+use super::flags::first_cluster;
 use super::machine::Machine;
 use super::on_a_thread;
-use crate::language::Scenario;
+use crate::language::{Knobs, Scenario};
 use keel_core::NodeId;
+use keel_core::autopilot::empty_state;
+use keel_core::node::begin_anew;
+use keel_core::rollback::EtcdFile;
 use keel_core::startup::{StartPhase, StartStage, TRANSITIONS, Transition, Vacancy};
+use keel_wire::files::restored_dir::RestoredFiles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 /// A transition, after the one before it in the same process.
 type Edge = (Option<Transition>, Transition);
@@ -95,4 +101,50 @@ fn a_member_survives_a_kill_at_every_transition_of_its_start() {
     let all = TRANSITIONS.iter().flat_map(|(phase, names)| names.iter().map(|it| (*phase, *it)));
     let missed: Vec<_> = all.filter(|it| !killed.iter().any(|(_, hit)| hit == it)).collect();
     assert_eq!(missed, [], "no member was killed there");
+}
+
+/// Gives a machine the files that a restore writes.
+fn restore(machine: &Machine, knobs: &Knobs) {
+    let (write, state) = begin_anew(&empty_state(), first_cluster(knobs));
+    let RestoredFiles { mut database, others } =
+        RestoredFiles::of(&state, machine.id.get(), write.hard.expect("it has one"));
+    let database = (EtcdFile::Database, database.next_piece(1 << 20).expect("it is intact"));
+    let files = machine.device.borrow().etcds.open(Duration::ZERO);
+    for (file, bytes) in others.into_iter().chain([database]) {
+        let written = files.create(file, 0).and_then(|()| files.write(file, 0, &bytes));
+        written.and_then(|()| files.sync(file)).and_then(|()| files.publish(file)).expect("room");
+    }
+}
+
+#[test]
+fn a_restored_member_ends_up_without_rollback_mode_wherever_its_power_fails() {
+    let lines =
+        "members 1\nrollback 0\ntick 50ms\nthink 500ms\nrun 4s\nat 1s start n1\nat 3s kill n1";
+    let scenario = Scenario::parse(&format!("{WORLD}\n{lines}")).expect("it is a scenario");
+    let cuts: [fn(&Machine, u64); 2] = [
+        |machine, nth| machine.device.borrow().etcds.lose_power_in(nth),
+        |machine, nth| machine.power_loss_in.set(Some(nth)),
+    ];
+    for (cut, nth) in cuts.into_iter().flat_map(|cut| (1..=20).map(move |nth| (cut, nth))) {
+        let (knobs, found) = (scenario.knobs.clone(), Arc::new(Mutex::new(Vec::new())));
+        let at_last_start = Arc::clone(&found);
+        let probe = move |machine: &Machine, transition: Transition| {
+            if transition == (StartPhase::Opening, "inspect") {
+                if machine.boots.get() == 1 {
+                    restore(machine, &knobs);
+                    cut(machine, nth);
+                }
+                let files = machine.device.borrow().etcds.contents().into_keys().collect();
+                *at_last_start.lock().expect("no panic holds it") = files;
+            }
+            false
+        };
+        let (report, _) = on_a_thread(&scenario, None, false, |world| {
+            world.context.start_probe.replace(Some(Box::new(probe)));
+        });
+        let log = report.event_log.join("\n");
+        assert_eq!(report.violation, None, "{nth}: {log}");
+        assert!(nth > 15 || log.contains("loses its power"), "{nth}: {log}");
+        assert_eq!(*found.lock().expect("no panic holds it"), [], "{nth}: {log}");
+    }
 }

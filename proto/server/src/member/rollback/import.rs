@@ -14,11 +14,8 @@ use keel_host::storage::{Storage, install};
 use keel_host::{Failure, Logger};
 use keel_wire::files::Spill;
 use keel_wire::files::bbolt::Backend;
-use keel_wire::files::import::Imported;
+use keel_wire::files::import::{Imported, RECORD_OVERHEAD, import_demand};
 use std::sync::Arc;
-
-/// About what a chunk adds to each of its records.
-const RECORD_OVERHEAD: u64 = 24;
 
 /// An import that loses nothing: both copies were compared.
 pub(in crate::member) struct PendingImport {
@@ -43,7 +40,8 @@ impl PendingImport {
         logger.info("importing etcd's data directory", &[("data-dir", shown.into())]);
         let had_marker = files.list()?.contains(&EtcdFile::Marker);
         let is_first = !had_marker || Marker::read(files)?.imported.is_none();
-        Marker { version, imported: None }.write(files)?;
+        let is_restored = version.is_none() && self.etcds.is_restored();
+        Marker { version, ..Marker::default() }.write(files)?;
         disk.remove_own_files()?;
         if let Err(failure) = self.write(disk, config, logger).await {
             // etcd may need the space. What cannot be removed now goes at the next start.
@@ -53,13 +51,14 @@ impl PendingImport {
             return Err(failure);
         }
         if is_first
+            && !is_restored
             && config.way_back == Some(RollbackSetting::Off)
             && let Some(path) = files.back_up()?
         {
             logger.info("kept etcd's files as they were", &[("etcd-files", path.into())]);
         }
         let imported = self.etcds.database.as_ref().map(|it| (it.transaction, it.last.0.0));
-        Ok(Marker { version, imported }.write(files)?)
+        Ok(Marker { version, imported, is_restored }.write(files)?)
     }
 
     fn check_room(&self, disk: &mut dyn Storage, dir: &str) -> Result<(), Failure> {
@@ -77,11 +76,7 @@ impl PendingImport {
             File::State(_) | File::Manifest => Demand::state(len),
         });
         let free = replaced.fold(disk.free_space(), FreeSpace::freeing);
-        // The last state file may stay nearly empty. A migration also needs the next one, or it would
-        // begin on a full disk.
-        let spare_files: u64 = if is_first { 2 } else { 1 };
-        let needed = data + spare_files * data.min(self.options.state_bytes);
-        let demand = Demand::state(needed);
+        let demand = import_demand(data, is_first, &self.options);
         let budget = DiskBudget::new(&self.options, free);
         budget.admit(SpacePriority::Data, demand).map_err(|shortfall| {
             Failure::new(format!(

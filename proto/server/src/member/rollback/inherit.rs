@@ -14,7 +14,7 @@ impl StoredRollback {
         let asked = match config.way_back {
             Some(RollbackSetting::Off) => return None,
             Some(RollbackSetting::To(version)) => Some(version),
-            None => self.marker?.version,
+            None => self.marker.filter(|it| !it.is_restored)?.version,
         };
         Some(asked.into_iter().fold(lowest_version(boot), Ord::max).minor())
     }
@@ -25,5 +25,5 @@ impl StoredRollback {
 pub(in crate::member) fn inherit(disk: &dyn Directory, minor: u64) -> Result<(), Failure> {
     let Some(files) = disk.etcd_files() else { return Ok(()) };
     files.bar()?;
-    Ok(Marker { version: EtcdVersion::of_minor(minor), imported: None }.write(&*files)?)
+    Ok(Marker { version: EtcdVersion::of_minor(minor), ..Marker::default() }.write(&*files)?)
 }

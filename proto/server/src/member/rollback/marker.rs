@@ -13,7 +13,12 @@ pub(super) struct Marker {
     /// The last transaction and the last entry in the database that the member's own files were made from; `None`
     /// while they are being made.
     pub(super) imported: Option<(u64, u64)>,
+    /// Whether etcd's files are those of a restore, and have not counted for any server. The restore's own mark goes
+    /// with the database, so a start that is killed just after that needs this copy of it.
+    pub(super) is_restored: bool,
 }
+
+const RESTORED: &str = "restored";
 
 impl Marker {
     pub(super) fn read(files: &dyn EtcdFiles) -> Result<Marker, DiskFailure> {
@@ -23,17 +28,20 @@ impl Marker {
             Some(Ok(RollbackSetting::To(version))) => Some(version),
             _ => None,
         };
-        Ok(Marker { version, imported: imported_database(&text) })
+        let is_restored = value(RESTORED).is_some();
+        Ok(Marker { version, imported: imported_database(&text), is_restored })
     }
 
     pub(super) fn write(self, files: &dyn EtcdFiles) -> Result<(), DiskFailure> {
         let version = self.version.map(|version| format!("version {version}\n"));
         let imported = self.imported.map(|(one, other)| format!("imported {one} {other}\n"));
+        let restored = self.is_restored.then(|| format!("{RESTORED}\n"));
         let head = String::from(
             "# etcd can start on this directory. To disable rollback, start keel with \
              --etcd-rollback=off.\n",
         );
-        let text: String = [Some(head), version, imported].into_iter().flatten().collect();
+        let text: String =
+            [Some(head), version, imported, restored].into_iter().flatten().collect();
         super::writer::put(files, EtcdFile::Marker, 0, text.as_bytes())
     }
 }

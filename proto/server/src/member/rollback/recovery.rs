@@ -6,6 +6,8 @@
 //!   open     stand-in ─► marker ─► new database, log ─► the database replaces the stand-in
 //!   close    own files catch up ─► a stand-in replaces the database ─► the rest and the marker are removed
 //! ```
+//!
+//! A restored directory on which no etcd has run is imported and then closed, unless the operator asks for rollback.
 
 use super::import::PendingImport;
 use super::marker::Marker;

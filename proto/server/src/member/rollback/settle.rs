@@ -28,10 +28,13 @@ impl StoredRollback {
         let StoredRollback { files, marker, end, .. } = self;
         let version = match (config.way_back, marker) {
             (None | Some(RollbackSetting::Off), None) => return Ok(None),
-            (Some(RollbackSetting::Off), Some(_)) => {
-                return close(&*files.expect("a marker was read"), logger).map(|()| None);
+            (Some(RollbackSetting::Off), Some(marker))
+            | (None, Some(marker @ Marker { is_restored: true, .. })) => {
+                return close(&*files.expect("a marker was read"), marker, logger).map(|()| None);
             }
-            (Some(RollbackSetting::To(asked)), None) => check_version(asked, boot)?,
+            (Some(RollbackSetting::To(asked)), None | Some(Marker { is_restored: true, .. })) => {
+                check_version(asked, boot)?
+            }
             // The setting may stay from a start as a new member, which did not know the cluster's version.
             (Some(RollbackSetting::To(asked)), Some(_)) => check_version(asked, boot)
                 .unwrap_or_else(|why| {
@@ -98,7 +101,7 @@ fn store_version(writer: &EtcdWriter, marker: Marker) -> Result<(), Failure> {
     if marker.version == version {
         return Ok(());
     }
-    match (Marker { version, ..marker }).write(&*writer.files) {
+    match (Marker { version, is_restored: false, ..marker }).write(&*writer.files) {
         // Rollback is about to be suspended, and writes the marker when it resumes.
         Err(failure) if failure.is_out_of_space() => Ok(()),
         written => Ok(written?),
@@ -129,9 +132,13 @@ fn open(
     Ok(Rollback::suspended(options))
 }
 
-fn close(files: &dyn EtcdFiles, logger: &Logger) -> Result<(), Failure> {
+fn close(files: &dyn EtcdFiles, marker: Marker, logger: &Logger) -> Result<(), Failure> {
     clear(files)?;
     files.remove(EtcdFile::Marker)?;
-    logger.warn("disabled rollback mode: etcd can no longer start on this directory", &[]);
+    if marker.is_restored {
+        logger.info("took over the restored directory: etcd can no longer start on it", &[]);
+    } else {
+        logger.warn("disabled rollback mode: etcd can no longer start on this directory", &[]);
+    }
     Ok(())
 }

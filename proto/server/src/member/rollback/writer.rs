@@ -37,8 +37,8 @@ impl EtcdWriter {
             RollbackJob::Write(ops, limits) => self.write(ops, limits),
             RollbackJob::Open(ops, limits) => {
                 *self.tail() = None;
-                let marker =
-                    Marker { version: Some(self.version), imported: Some((OWN_TRANSACTION, 0)) };
+                let (version, imported) = (Some(self.version), Some((OWN_TRANSACTION, 0)));
+                let marker = Marker { version, imported, is_restored: false };
                 marker.write(&*self.files).and_then(|()| self.write(ops, limits))
             }
             RollbackJob::Verify(state) => {

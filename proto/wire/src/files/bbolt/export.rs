@@ -68,7 +68,7 @@ impl Survey {
         let root = self.root.expect("only a survey that is done can be finished");
         let high_water = self.run.sheets.next();
         let run = Run::new(self.run.buckets, PageSink::kept(FIRST));
-        let head = head(root, high_water);
+        let head = head(root, high_water, 1);
         let (head, left, buffer) = (head.freeze(), Bytes::new(), BytesMut::new());
         Export { run, source: self.source, root, high_water, done: false, head, left, buffer }
     }
@@ -96,6 +96,15 @@ impl Export {
     #[must_use]
     pub fn total_len(&self) -> u64 {
         self.high_water * PAGE as u64
+    }
+
+    /// Gives the file another last transaction than 1, before its first piece is taken.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn at_transaction(self, last: u64) -> Export {
+        assert_eq!(self.head.len(), FIRST as usize * PAGE, "no piece was taken");
+        assert!(last % 2 == 1, "bbolt has the odd transactions in the second meta");
+        Export { head: head(self.root, self.high_water, last).freeze(), ..self }
     }
 
     /// The next `max` bytes of the file, fewer only at its end, and then `None`. The work of a call
@@ -218,10 +227,10 @@ fn bucket_value(loaded: FinishedTree) -> Bytes {
 }
 
 /// The first three pages. Both metas are equal, so that the file survives the loss of one.
-fn head(root: u64, high_water: u64) -> BytesMut {
+fn head(root: u64, high_water: u64, last_transaction: u64) -> BytesMut {
     let mut head = BytesMut::with_capacity(3 * PAGE);
-    for txid in [0, 1] {
-        Header { id: txid, flags: META, count: 0, overflow: 0 }.put(&mut head);
+    for txid in [last_transaction - 1, last_transaction] {
+        Header { id: txid % 2, flags: META, count: 0, overflow: 0 }.put(&mut head);
         let page_size = u32::try_from(PAGE).expect("a page is 4 KiB");
         Meta { page_size, root, freelist: FREE, high_water, txid }.put(&mut head);
         head.put_bytes(0, PAGE - head.len() % PAGE);

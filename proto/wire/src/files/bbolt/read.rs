@@ -61,7 +61,8 @@ impl<'a> Db<'a> {
         self.meta.high_water
     }
 
-    /// The number of its last transaction. Each start of an etcd raises it; a file that we write has 1.
+    /// The number of its last transaction. Each start of an etcd raises it; a file that we write has 1,
+    /// unless a restore has marked it.
     #[must_use]
     pub fn transaction(&self) -> u64 {
         self.meta.txid
