@@ -44,6 +44,7 @@ disconnectClients: auto
 # auto: on after `helm install` on new volumes, and an existing cluster keeps what it has; off under `helm template`.
 compactAtQuota: auto
 # Any other flag of docs/reference/configuration.md, as a variable: [{name: ETCD_QUOTA_BACKEND_BYTES, value: "4294967296"}]
+# An entry replaces the chart's variable of its name.
 extraEnvVars: []
 extraEnvVarsCM: ""
 extraEnvVarsSecret: ""
@@ -201,6 +202,7 @@ serviceAccount:
 
 podLabels: {}
 podAnnotations: {}
+# An entry replaces the chart's volume of its name, or its mount at the same path.
 extraVolumes: []
 extraVolumeMounts: []
 # Further objects, such as a NetworkPolicy.

@@ -74,6 +74,11 @@
 {{- if and (include "keel.text" .Values.pdb.minAvailable) (include "keel.text" .Values.pdb.maxUnavailable) -}}
   {{- fail "set only one of pdb.minAvailable and pdb.maxUnavailable" -}}
 {{- end -}}
+{{- range include "keel.extra" (list . "extraVolumeMounts") | fromYamlArray -}}
+  {{- if and $.Values.persistence.enabled (eq .mountPath "/etcd-data") (ne .name "data") -}}
+    {{- fail "the members would start without their data: remove /etcd-data from extraVolumeMounts" -}}
+  {{- end -}}
+{{- end -}}
 
 {{- /* The server refuses to start with a flag and its variable. */ -}}
 {{- $taken := list "ETCD_CONFIG_FILE" -}}

@@ -32,6 +32,35 @@ Secret. Other subcharts of a parent may get it in place of their own, so it uses
 {{- with $merged }}{{ toYaml . }}{{ end -}}
 {{- end -}}
 
+{{/* (list $ NAME): a value that is a list and may hold templates, as YAML */}}
+{{- define "keel.extra" -}}
+{{ tpl (get (first .).Values (last .) | default list | toYaml) (first .) }}
+{{- end -}}
+
+{{/*
+(list KEY ENTRIES): a list as YAML, in which the last entry with a key replaces the others. Helm 4 applies objects on the
+server, which refuses a repeated key. A variable sees only those before it. So an entry moves up to the place of the one
+that it replaces, unless its value refers to a variable.
+*/}}
+{{- define "keel.overridden" -}}
+{{- $keys := list -}}
+{{- $entries := dict -}}
+{{- range $entry := last . -}}
+  {{- $key := get $entry (first $) | toString -}}
+  {{- if contains "$(" (get $entry "value" | toString) -}}
+    {{- $keys = without $keys $key -}}
+    {{- with dig $key "value" "" $entries -}}
+      {{- $_ := replace (printf "$(%s)" $key) . $entry.value | set $entry "value" -}}
+    {{- end -}}
+  {{- end -}}
+  {{- $keys = append $keys $key | uniq -}}
+  {{- $_ := set $entries $key $entry -}}
+{{- end -}}
+{{- $list := list -}}
+{{- range $keys }}{{ $list = get $entries . | append $list }}{{ end -}}
+{{- with $list }}{{ toYaml . }}{{ end -}}
+{{- end -}}
+
 {{/* A pod's name and a dot before this is its host name. */}}
 {{- define "keel.domain" -}}
 {{ include "keel.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
@@ -107,16 +136,27 @@ annotations: {{- . | nindent 2 }}
 automountServiceAccountToken: false
 # A Service named etcd would add variables that look like flags.
 enableServiceLinks: false
-{{- with concat ((.Values.global).imagePullSecrets | default list) .Values.image.pullSecrets }}
-imagePullSecrets:
-  {{- range . }}
-  - {{ kindIs "string" . | ternary (dict "name" .) . | toJson }}
-  {{- end }}
+{{- $secrets := list }}
+{{- range concat ((.Values.global).imagePullSecrets | default list) .Values.image.pullSecrets }}
+{{- $secrets = kindIs "string" . | ternary (dict "name" .) . | append $secrets }}
+{{- end }}
+{{- with $secrets }}
+imagePullSecrets: {{ uniq . | toJson }}
+{{- end }}
+{{- /* An address may be listed only once, too. */}}
+{{- $aliases := list }}
+{{- range $alias := .Values.hostAliases }}
+{{- $names := list }}
+{{- range $.Values.hostAliases }}{{ if eq .ip $alias.ip }}{{ $names = .hostnames | default list | concat $names }}{{ end }}{{ end }}
+{{- $aliases = dict "ip" $alias.ip "hostnames" $names | append $aliases }}
+{{- end }}
+{{- with $aliases }}
+hostAliases: {{ uniq . | toJson }}
 {{- end }}
 {{- if .Values.podSecurityContext.enabled }}
 securityContext: {{- omit .Values.podSecurityContext "enabled" | toYaml | nindent 2 }}
 {{- end }}
-{{- range $field := list "nodeSelector" "tolerations" "priorityClassName" "schedulerName" "runtimeClassName" "hostAliases" "shareProcessNamespace" }}
+{{- range $field := list "nodeSelector" "tolerations" "priorityClassName" "schedulerName" "runtimeClassName" "shareProcessNamespace" }}
 {{- with get $.Values $field }}
 {{ $field }}: {{ toJson . }}
 {{- end }}
@@ -165,7 +205,7 @@ securityContext: {{- omit .Values.containerSecurityContext "enabled" | toYaml | 
 
 {{/* (list $ PATH): not empty if the path is on a volume of extraVolumeMounts */}}
 {{- define "keel.isMounted" -}}
-{{- range tpl (toYaml (first .).Values.extraVolumeMounts) (first .) | fromYamlArray -}}
+{{- range include "keel.extra" (list (first .) "extraVolumeMounts") | fromYamlArray -}}
 {{- if hasPrefix (printf "%s/" (clean .mountPath)) (printf "%s/" (last $)) }}true{{ end -}}
 {{- end -}}
 {{- end -}}

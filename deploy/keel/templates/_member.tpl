@@ -49,26 +49,8 @@ spec:
       workingDir: /tmp
       command: [/usr/local/bin/etcd]
       args: {{- include "keel.flags" . | nindent 8 }}
-      env:
-        - name: MY_POD_NAME
-          valueFrom: {fieldRef: {fieldPath: metadata.name}}
-        - name: ETCD_AUTOPILOT_FOUND_ALONE
-          valueFrom: {configMapKeyRef: {name: {{ $name }}-consent, key: found-alone, optional: true}}
-        # For `kubectl exec POD -- etcdctl`.
-        - {name: ETCDCTL_ENDPOINTS, value: {{ include "keel.ownUrl" (list . "client") | quote }}}
-        {{- with include "keel.etcdctlTls" . | trim }}
-        {{- . | nindent 8 }}
-        {{- end }}
-        {{- if $peerTls.verified }}
-        - {name: ETCDCTL_PEER_CACERT, value: {{ quote $peerTls.ca }}}
-        - {name: ETCDCTL_PEER_CERT, value: {{ quote $peerTls.cert }}}
-        - {name: ETCDCTL_PEER_KEY, value: {{ quote $peerTls.key }}}
-        {{- else if and $peerTls.auto (not .Values.auth.client.useAutoTLS) }}
-        - {name: ETCDCTL_INSECURE_SKIP_TLS_VERIFY, value: "true"}
-        {{- end }}
-        {{- with .Values.extraEnvVars }}
-        {{- tpl (toYaml .) $ | nindent 8 }}
-        {{- end }}
+      {{- $variables := concat (include "keel.ownVariables" . | fromYamlArray) (include "keel.extra" (list . "extraEnvVars") | fromYamlArray) }}
+      env: {{- include "keel.overridden" (list "name" $variables) | nindent 8 }}
       {{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret .Values.archive.existingSecret }}
       envFrom:
         {{- with .Values.extraEnvVarsCM }}
@@ -97,34 +79,45 @@ spec:
       # The Service stops sending new connections before the member refuses them.
       lifecycle: {preStop: {sleep: {seconds: 3}}}
       {{- end }}
-      volumeMounts:
-        - {name: data, mountPath: /etcd-data}
-        {{- if $needsTmp }}
-        - {name: keel-tmp, mountPath: /tmp}
-        {{- end }}
-        {{- if $snapshot.enabled }}
-        - {name: init-snapshot, mountPath: /init-snapshot, readOnly: true}
-        {{- end }}
-        {{- range $path, $_ := $secrets }}
-        - {name: {{ replace "/" "-" $path }}, mountPath: /{{ $path }}, readOnly: true}
-        {{- end }}
-        {{- with .Values.extraVolumeMounts }}
-        {{- tpl (toYaml .) $ | nindent 8 }}
-        {{- end }}
-  volumes:
-    {{- if $needsTmp }}
-    - {name: keel-tmp, emptyDir: {}}
-    {{- end }}
-    {{- if $snapshot.enabled }}
-    - {name: init-snapshot, persistentVolumeClaim: {claimName: {{ tpl $snapshot.existingClaim . | quote }}, readOnly: true}}
-    {{- end }}
-    {{- range $path, $secret := $secrets }}
-    - {name: {{ replace "/" "-" $path }}, secret: {secretName: {{ quote $secret }}}}
-    {{- end }}
-    {{- if not .Values.persistence.enabled }}
-    - {name: data, emptyDir: {}}
-    {{- end }}
-    {{- with .Values.extraVolumes }}
-    {{- tpl (toYaml .) $ | nindent 4 }}
-    {{- end }}
+      {{- $mounts := list (dict "name" "data" "mountPath" "/etcd-data") }}
+      {{- $volumes := list }}
+      {{- if $needsTmp }}
+      {{- $mounts = dict "name" "keel-tmp" "mountPath" "/tmp" | append $mounts }}
+      {{- $volumes = dict "name" "keel-tmp" "emptyDir" dict | append $volumes }}
+      {{- end }}
+      {{- if $snapshot.enabled }}
+      {{- $claim := dict "claimName" (tpl $snapshot.existingClaim .) "readOnly" true }}
+      {{- $mounts = dict "name" "init-snapshot" "mountPath" "/init-snapshot" "readOnly" true | append $mounts }}
+      {{- $volumes = dict "name" "init-snapshot" "persistentVolumeClaim" $claim | append $volumes }}
+      {{- end }}
+      {{- range $path, $secret := $secrets }}
+      {{- $mounts = dict "name" (replace "/" "-" $path) "mountPath" (print "/" $path) "readOnly" true | append $mounts }}
+      {{- $volumes = dict "name" (replace "/" "-" $path) "secret" (dict "secretName" (toString $secret)) | append $volumes }}
+      {{- end }}
+      {{- if not .Values.persistence.enabled }}
+      {{- $volumes = dict "name" "data" "emptyDir" dict | append $volumes }}
+      {{- end }}
+      {{- $mounts = include "keel.extra" (list . "extraVolumeMounts") | fromYamlArray | concat $mounts }}
+      {{- $volumes = include "keel.extra" (list . "extraVolumes") | fromYamlArray | concat $volumes }}
+      volumeMounts: {{- include "keel.overridden" (list "mountPath" $mounts) | nindent 8 }}
+  volumes: {{- include "keel.overridden" (list "name" $volumes) | nindent 4 }}
+{{- end -}}
+
+{{/* The variables that the chart gives a member, as a YAML list. */}}
+{{- define "keel.ownVariables" -}}
+{{- $peerTls := include "keel.tls" (list . "peer") | fromYaml -}}
+- name: MY_POD_NAME
+  valueFrom: {fieldRef: {fieldPath: metadata.name}}
+- name: ETCD_AUTOPILOT_FOUND_ALONE
+  valueFrom: {configMapKeyRef: {name: {{ include "keel.name" . }}-consent, key: found-alone, optional: true}}
+# For `kubectl exec POD -- etcdctl`.
+- {name: ETCDCTL_ENDPOINTS, value: {{ include "keel.ownUrl" (list . "client") | quote }}}
+{{- include "keel.etcdctlTls" . }}
+{{- if $peerTls.verified }}
+- {name: ETCDCTL_PEER_CACERT, value: {{ quote $peerTls.ca }}}
+- {name: ETCDCTL_PEER_CERT, value: {{ quote $peerTls.cert }}}
+- {name: ETCDCTL_PEER_KEY, value: {{ quote $peerTls.key }}}
+{{- else if and $peerTls.auto (not .Values.auth.client.useAutoTLS) }}
+- {name: ETCDCTL_INSECURE_SKIP_TLS_VERIFY, value: "true"}
+{{- end }}
 {{- end -}}

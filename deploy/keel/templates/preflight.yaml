@@ -40,11 +40,9 @@ spec:
           workingDir: /
           command: [/usr/local/bin/etcd, check-flags]
           args: {{- include "keel.flags" . | nindent 12 }}
-          env:
-            - {name: MY_POD_NAME, value: {{ $name }}-0}
-            {{- range tpl (toYaml .Values.extraEnvVars) . | fromYamlArray }}
-            {{- if and .value (not (contains "$(" .value)) }}
-            - {{ toJson . }}
-            {{- end }}
-            {{- end }}
+          {{- $variables := list (dict "name" "MY_POD_NAME" "value" (print $name "-0")) }}
+          {{- range include "keel.extra" (list . "extraEnvVars") | fromYamlArray | list "name" | include "keel.overridden" | fromYamlArray }}
+          {{- if and .value (not (contains "$(" .value)) }}{{ $variables = append $variables . }}{{ end }}
+          {{- end }}
+          env: {{- include "keel.overridden" (list "name" $variables) | nindent 12 }}
 {{- end }}

@@ -53,6 +53,55 @@ fn values_lead_to_what_the_table_says() {
     assert!(complaints.is_empty(), "\n{}", complaints.join("\n"));
 }
 
+/// Helm 4 applies objects on the server, which refuses a list with a repeated key.
+#[test]
+fn an_entry_that_repeats_another_replaces_it() {
+    let helm = Helm::find();
+    let values = "
+        auth: {rbac: {create: true}}
+        persistence: {enabled: false}
+        global: {imagePullSecrets: [one]}
+        image: {pullSecrets: [{name: one}, two]}
+        hostAliases: [{ip: 192.0.2.1, hostnames: [a]}, {ip: 192.0.2.1, hostnames: [b]}]
+        extraVolumes: [{name: data, emptyDir: {medium: Memory}}, {name: own, csi: {driver: a}}]
+        extraVolumeMounts: [{name: own, mountPath: /token}]
+        extraEnvVars:
+        - {name: HOST, value: first}
+        - {name: LIST, value: a}
+        - {name: ETCDCTL_ENDPOINTS, value: '$(HOST):2379'}
+        - {name: LIST, value: '$(LIST),b'}
+        - {name: HOST, value: '{{ .Release.Name }}'}
+        - {name: MY_POD_NAME, value: mine}";
+    let parse = |text| serde_yaml_ng::from_str::<Value>(text).expect("the text is YAML");
+    let pod = |kind| object(&helm, values, kind)["spec"]["template"]["spec"].clone();
+    let (member, preflight) = (pod("StatefulSet"), pod("Job"));
+    let consent = "{configMapKeyRef: {name: shop-etcd-consent, key: found-alone, optional: true}}";
+    let variables = format!(
+        "[{{name: MY_POD_NAME, value: mine}}, {{name: ETCD_AUTOPILOT_FOUND_ALONE, valueFrom: {consent}}},
+          {{name: HOST, value: shop}}, {{name: ETCDCTL_ENDPOINTS, value: '$(HOST):2379'}},
+          {{name: LIST, value: 'a,b'}}]"
+    );
+    for (found, expected) in [
+        (&member["containers"][0]["env"], variables.as_str()),
+        (
+            &preflight["containers"][0]["env"],
+            "[{name: MY_POD_NAME, value: mine}, {name: HOST, value: shop}, {name: LIST, value: 'a,b'}]",
+        ),
+        (
+            &member["containers"][0]["volumeMounts"],
+            "[{name: data, mountPath: /etcd-data}, {name: keel-tmp, mountPath: /tmp},
+              {name: root-password, mountPath: /root-password, readOnly: true},
+              {name: own, mountPath: /token}]",
+        ),
+        (&member["volumes"][3], "{name: data, emptyDir: {medium: Memory}}"),
+        (&member["volumes"][4], "{name: own, csi: {driver: a}}"),
+        (&member["imagePullSecrets"], "[{name: one}, {name: two}]"),
+        (&member["hostAliases"], "[{ip: 192.0.2.1, hostnames: [a, b]}]"),
+    ] {
+        assert_eq!(*found, parse(expected));
+    }
+}
+
 #[test]
 fn each_unsupported_value_is_named_with_its_reason() {
     let helm = Helm::find();
