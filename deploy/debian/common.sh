@@ -82,7 +82,8 @@ other_etcds() {
 }
 
 # The package may be wanted only for its tools. A service would then wait for the next restart of the host's etcd, and
-# serve an empty store on its port.
+# serve an empty store on its port. The answer must not depend on how dpkg calls a script: after a removal, it calls an
+# installation like an upgrade.
 is_service_wanted() {
   if has_systemd; then
     # A member is still starting while it waits for a quorum.
@@ -93,9 +94,6 @@ is_service_wanted() {
     grep --quiet --no-messages '^\s*\w\+\s*=' "$settings" "$own_unit".d/*.conf ||
     grep --quiet --no-messages '^ExecStart=/usr/bin/etcd\b' "$own_unit"
 }
-
-# A removal of this package or of etcd-server leaves the link that would start our unit at the next boot.
-drop_stale_link() { [ -e $own_unit ] || deb-systemd-helper disable etcd.service >/dev/null || true; }
 
 # for_each_diversion COMMAND: calls it with a path, and the place for other packages' files of that path
 for_each_diversion() {
@@ -134,10 +132,11 @@ fi\
   done
 }
 
-# Restarts the service if it is enabled or running, and fails if the server exits.
+# Restarts the service if it is wanted, and enabled or running. Fails if the server exits. No script starts it otherwise.
 restart_service() {
   has_systemd || return 0
   systemctl daemon-reload
+  is_service_wanted || return 0
   # Starts of the other server count towards systemd's limit, which would refuse the way back after a failure.
   systemctl reset-failed etcd.service 2>/dev/null || true
   # The quorum may depend on the next host's installation. The timeout ends only the wait.

@@ -1,6 +1,7 @@
-//! Builds from a git URL, which do not read `.cargo/config.toml`: the programs, and a user's tests.
+//! Builds from a git URL, which do not read `.cargo/config.toml`: the programs, and a user's tests. Also the
+//! Debian package under dpkg.
 //!
-//! With `KEEL_UNLOCKED=1` they do not read the lock file either. That compiles all dependencies again as soon as the
+//! With `KEEL_UNLOCKED=1` the builds do not read the lock file either. That compiles all dependencies again as soon as the
 //! registry has a newer version of a basic one.
 
 use keel_testing::builds::{forget_own_crates, install, workspace};
@@ -59,6 +60,16 @@ fn a_crate_outside_simulates_members_as_the_manual_says() {
     }
     forget_own_crates(&target.join("debug"));
     assert!(cargo(&["test", "--lib"]).contains("ok. 1 passed"));
+}
+
+mod debian {
+    use super::{ToolOutput, workspace};
+
+    #[test]
+    fn only_what_runs_and_what_is_configured_decides_about_the_service() {
+        let script = workspace().join("cli/tests/deploy/debian/sequences.py");
+        ToolOutput::of(keel_testing::command("python3").arg("-B").arg(script)).ok();
+    }
 }
 
 /// Makes a repository of the sources as they are now, committed or not.

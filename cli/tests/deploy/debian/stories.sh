@@ -193,6 +193,18 @@ story_return_beside_another_etcd() {
   serves keel
 }
 
+# The removal brings etcd-server's enabled unit back, but another etcd has taken its place.
+story_removal_beside_another_etcd() {
+  apt install /mnt/trixie/*
+  cp /usr/bin/etcd /opt/etcd
+  apt install /mnt/keel.deb
+  systemctl stop etcd
+  systemd-run --unit other --property Type=notify /opt/etcd --data-dir /srv/other
+  apt remove keel
+  state_is inactive
+  systemctl is-enabled etcd
+}
+
 story_unit() {
   install_and_enable
   serves keel
