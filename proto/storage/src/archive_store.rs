@@ -1,9 +1,10 @@
 //! An archive's objects.
 
 use crate::encryption::ArchiveKeys;
-use crate::object_storage::{self, ObjectCreator, ObjectListing, StorageUrl, reason};
+use crate::object_storage::{
+    self, ObjectCreator, ObjectDeleter, ObjectListing, StorageUrl, reason,
+};
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
 use keel_host::Failure;
 use keel_host::tls::Connector;
 use object_store::path::Path;
@@ -18,6 +19,7 @@ use {crate::mapped::JoinedFiles, object_store::GetResultPayload};
 pub struct ArchiveStore {
     url: String,
     creator: Arc<ObjectCreator>,
+    deleter: Arc<ObjectDeleter>,
     store: Arc<dyn ObjectStore>,
     root: Path,
     pub(crate) keys: ArchiveKeys,
@@ -46,15 +48,17 @@ impl ArchiveStore {
     /// What is wrong with the URL, or with a variable that configures its store.
     pub fn open(url: &str, tls: &Connector) -> Result<ArchiveStore, Failure> {
         let (store, root) = object_storage::open(url, tls)?;
-        let with_checksums = object_storage::open_with_checksums(url, tls)?;
-        let creator = Arc::new(ObjectCreator::new(Arc::clone(&store), with_checksums));
-        let url = match StorageUrl::parse(url)? {
-            StorageUrl::File(path) => format!("file://{}", path.display()),
-            object @ StorageUrl::Object { .. } => object.to_string(),
+        let with_checksums =
+            object_storage::open_s3_with(url, tls, ("checksum_algorithm", "sha256"))?;
+        let single = object_storage::open_s3_with(url, tls, ("disable_bulk_delete", "true"))?;
+        let (url, is_bucket) = match StorageUrl::parse(url)? {
+            StorageUrl::File(path) => (format!("file://{}", path.display()), false),
+            object @ StorageUrl::Object { .. } => (object.to_string(), true),
         };
         Ok(ArchiveStore {
             url,
-            creator,
+            creator: Arc::new(ObjectCreator::new(Arc::clone(&store), with_checksums, is_bucket)),
+            deleter: Arc::new(ObjectDeleter::new(Arc::clone(&store), single)),
             store,
             root,
             keys: ArchiveKeys::default(),
@@ -191,21 +195,8 @@ impl ArchiveStore {
     pub async fn create(&self, name: &str, bytes: Bytes) -> Result<Option<u64>, Failure> {
         let payload = PutPayload::from(self.keys.encrypt(bytes)?);
         let size = payload.content_length() as u64;
-        match self.creator.create(&self.path(name), payload).await {
-            Ok(()) => Ok(Some(size)),
-            // S3's conflict (409) has this error, too, and leaves no object.
-            Err(Error::AlreadyExists { .. }) if self.is_listed(name).await? => Ok(None),
-            Err(error) => Err(self.failure("write", name, &error)),
-        }
-    }
-
-    /// Whether there is an object of this name. A server needs no right to read objects.
-    async fn is_listed(&self, name: &str) -> Result<bool, Failure> {
-        let (folder, name) = name.rsplit_once('/').unwrap_or(("", name));
-        let mut shorter = name.chars();
-        shorter.next_back();
-        let near = self.objects(folder, shorter.as_str(), &format!("{name}!")).await?;
-        Ok(near.iter().any(|(found, _)| found == name))
+        let is_new = self.creator.create(&self.path(name), &payload).await;
+        Ok(is_new.map_err(|error| self.failure("write", name, &error))?.then_some(size))
     }
 
     /// Deletes objects, as far as they exist.
@@ -214,14 +205,7 @@ impl ArchiveStore {
     ///
     /// The store's first error.
     pub async fn delete(&self, names: Vec<String>) -> Result<(), Failure> {
-        let paths: Vec<_> = names.iter().map(|name| Ok(self.path(name))).collect();
-        let mut deleted = self.store.delete_stream(stream::iter(paths).boxed());
-        while let Some(result) = deleted.next().await {
-            match result {
-                Ok(_) | Err(Error::NotFound { .. }) => {}
-                Err(error) => return Err(self.failure("delete", "objects", &error)),
-            }
-        }
-        Ok(())
+        let paths: Vec<_> = names.iter().map(|name| self.path(name)).collect();
+        self.deleter.delete(&paths).await.map_err(|error| self.failure("delete", "objects", &error))
     }
 }

@@ -76,6 +76,22 @@ impl ObjectListing {
     }
 }
 
+/// Whether there is an object at a path. A server needs no right to read objects.
+pub(super) async fn is_listed(
+    store: &dyn ObjectStore,
+    path: &Path,
+    may_be_sorted: bool,
+) -> Result<bool> {
+    let (folder, name) = (path.parent().unwrap_or_default(), path.filename().unwrap_or_default());
+    let mut shorter = name.chars();
+    shorter.next_back();
+    let after_name = format!("{name}!");
+    let mut near =
+        ObjectListing::new(store, &folder, (shorter.as_str(), &after_name), may_be_sorted);
+    while near.read_page().await? {}
+    Ok(near.found.iter().any(|(found, _)| found == name))
+}
+
 impl fmt::Debug for ObjectListing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ObjectListing").field("count", &self.count).finish_non_exhaustive()

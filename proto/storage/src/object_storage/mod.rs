@@ -9,14 +9,19 @@
 
 mod cloud;
 mod create;
+mod delete;
+#[cfg(test)]
+mod fallback_tests;
 mod http;
 mod listing;
 mod objects;
 mod private_files;
+mod refusals;
 mod url;
 mod variables;
 
 pub(crate) use create::ObjectCreator;
+pub(crate) use delete::ObjectDeleter;
 pub use listing::ObjectListing;
 pub use objects::{Download, StoredObject, Upload};
 pub use url::{Provider, StorageUrl};
@@ -55,15 +60,16 @@ pub fn open(url: &str, tls: &Connector) -> Result<(Arc<dyn ObjectStore>, Path), 
     }
 }
 
-/// Opens the same store so that it sends a checksum with each object; `None` if its protocol is not S3's.
-pub(crate) fn open_with_checksums(
+/// Opens a store with one more of the library's options for S3; `None` if it has another protocol.
+pub(crate) fn open_s3_with(
     url: &str,
     tls: &Connector,
+    option: (&str, &str),
 ) -> Result<Option<Arc<dyn ObjectStore>>, Failure> {
     let StorageUrl::Object { provider: Provider::S3, bucket, .. } = StorageUrl::parse(url)? else {
         return Ok(None);
     };
-    open_bucket(Provider::S3, &bucket, tls, &[("checksum_algorithm", "sha256")]).map(Some)
+    open_bucket(Provider::S3, &bucket, tls, &[option]).map(Some)
 }
 
 /// Whether this is the [`reason`] for which a bucket with Object Lock refuses an object without a checksum.
