@@ -1,10 +1,11 @@
 //! Kubernetes' objects as `kubectl get -o yaml` prints them.
 //!
 //! ```text
-//!   value ─► object: protobuf with the types of `types.txt`; JSON; CBOR ─► tree ─► yaml
+//!   value ─► frame, if compressed ─► object: protobuf with the types of `types.txt`; JSON; CBOR ─► tree ─► yaml
 //! ```
 
 mod cbor;
+mod frame;
 mod object;
 mod types;
 mod wire;
@@ -14,6 +15,7 @@ use crate::formats::quoted;
 use keel_host::text::is_hidden;
 use object::{DecodedObject, ObjectError};
 use serde_json::Value;
+use std::borrow::Cow;
 
 /// A value in readable form: the YAML of a Kubernetes object, any other text as it is, and other bytes
 /// as a quoted text. The YAML ends without a line break. An object does not hold its own version, which
@@ -28,6 +30,12 @@ pub fn readable(value: &[u8], revision: i64) -> String {
 /// The YAML of a Kubernetes object, or why it cannot be decoded; `None` if the value is something else.
 pub fn object(value: &[u8]) -> Option<String> {
     shown(value, None)
+}
+
+/// What an API server has compressed into a value, or else the value itself.
+#[doc(hidden)]
+pub fn uncompressed(value: &[u8]) -> Cow<'_, [u8]> {
+    frame::open(value).and_then(Result::ok).unwrap_or(value.into())
 }
 
 fn shown(value: &[u8], revision: Option<i64>) -> Option<String> {
@@ -58,6 +66,12 @@ fn is_unsafe(c: char) -> bool {
 
 /// A Kubernetes object; `None` if the value is something else.
 fn decoded(value: &[u8]) -> Option<Result<DecodedObject, ObjectError>> {
+    let Some(content) = frame::open(value) else { return decoded_plain(value) };
+    Some(content.and_then(|content| decoded_plain(&content).unwrap_or(Err(ObjectError::NoKind))))
+}
+
+/// An object that is not in a frame; `None` if the value is something else.
+fn decoded_plain(value: &[u8]) -> Option<Result<DecodedObject, ObjectError>> {
     if let Some(message) = value.strip_prefix(b"k8s\0") {
         return Some(object::read(message));
     }
@@ -98,6 +112,26 @@ mod tests {
     fn objects_look_as_kubectl_prints_them() {
         for (stored, yaml) in objects() {
             assert_eq!(object(&stored).as_deref(), Some(yaml));
+            assert_eq!(object(&frame::tests::compressed(&stored)).as_deref(), Some(yaml));
+        }
+    }
+
+    /// The code of Kubernetes 1.38.0 has written these values.
+    #[test]
+    fn both_kinds_of_an_api_servers_frames_are_read() {
+        let long = format!("apiVersion: a/v1\nkind: B\nx: {}", "ab".repeat(100));
+        for (value, yaml) in [
+            (
+                "AGs4cwCgfaSHeyJhcGlWZXJzaW9uIjoiYS92MSIsImtpbmQiOiJCIn0=",
+                "apiVersion: a/v1\nkind: B",
+            ),
+            (
+                "AGs4cwH90bP07wHcyDEKgDAMQNG7/Dkgrhk9hHtEhyBEaaEUSu9eeo3yttew388nZf8CxbayI7weN8qBUOdea6CPAAAA//8=",
+                long.as_str(),
+            ),
+        ] {
+            let value = STANDARD.decode(value).expect("it is base64");
+            assert_eq!(object(&value).as_deref(), Some(yaml));
         }
     }
 
@@ -195,6 +229,10 @@ mod tests {
             (
                 b"k8s:enc:aescbc:v1:key1:\x8f".to_vec(),
                 "# This object cannot be decoded: the API server has encrypted it.",
+            ),
+            (
+                frame::tests::compressed(&frame::tests::compressed(b"k8s\0\x0a")),
+                "# This object cannot be decoded: its kind is missing.",
             ),
             (b"k8s\0".to_vec(), "# This object cannot be decoded: its kind is missing."),
             (b"k8s\0\x0a".to_vec(), "# This object cannot be decoded: it ends too early."),

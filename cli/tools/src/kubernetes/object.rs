@@ -1,5 +1,6 @@
 //! Reads an object that is stored as protobuf.
 
+use super::frame::EXPANDED_MAX;
 use super::types::{self, Field, FieldKind, FieldRule, Special};
 use super::wire::{WireFields, WireValue};
 use base64::Engine;
@@ -20,6 +21,14 @@ pub(super) enum ObjectError {
     MalformedCbor,
     #[error("the API server has encrypted it")]
     Encrypted,
+    #[error("its checksum is wrong")]
+    Checksum,
+    #[error("it is compressed with the unknown algorithm {0}")]
+    UnknownCompression(u8),
+    #[error("its compressed bytes are not valid")]
+    MalformedDeflate,
+    #[error("it would expand to more than {EXPANDED_MAX} bytes")]
+    ExpandsTooFar,
     #[error("its kind is missing")]
     NoKind,
     #[error("the field {0} has another type")]

@@ -48,7 +48,7 @@ fn is_secret(key: &[u8], value: &[u8]) -> bool {
         let text = String::from_utf8_lossy(bytes).to_ascii_lowercase().replace("\": \"", "\":\"");
         parts.iter().any(|part| text.contains(part))
     };
-    has_any(key, &SECRET_NAMES) || has_any(value, &SECRET_TEXTS)
+    has_any(key, &SECRET_NAMES) || has_any(&kubernetes::uncompressed(value), &SECRET_TEXTS)
 }
 
 #[cfg(test)]
@@ -71,5 +71,15 @@ mod tests {
             assert_eq!(sent(Secrets::Hidden) == hidden, is_secret, "{key}: {value}");
             assert_eq!(sent(Secrets::Revealed)["value"], base64(value.as_bytes()));
         }
+    }
+
+    #[test]
+    fn a_compressed_object_with_a_password_is_a_secret() {
+        use base64::Engine;
+        let value = "AGs4cwFG7QR1+wHcyrEJgEAMQNFdfn0gtlc6gZV9JBZBzEkCWoi7i2scr30PctqyRVpzKjJcI4XdXKlMFEQP81ky7xb6j7UPvF8AAAD//w==";
+        let value = base64::engine::general_purpose::STANDARD.decode(value).expect("it is base64");
+        assert_eq!(shown(b"/a", &value, Secrets::Hidden), json!({ "size": 79, "secret": true }));
+        let revealed = shown(b"/a", &value, Secrets::Revealed);
+        assert!(revealed["object"].as_str().is_some_and(|yaml| yaml.contains("adminPassword: ab")));
     }
 }
