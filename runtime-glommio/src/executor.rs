@@ -1,12 +1,15 @@
 //! A thread's executor, and its tasks. All are spawned here, so that the reactor knows them.
 
-use crate::reactor::{Reactor, finish_pool, on_pool, tracked};
+use crate::probe::{check_spare_memory, probe};
+use crate::reactor::{Reactor, Ringless, finish_pool, on_pool, tracked};
 use glommio::{
     GlommioError, LocalExecutor, LocalExecutorBuilder, Placement, Task, TaskQueueHandle,
 };
-use keel_host::{Failure, yield_now};
+use keel_host::{BoxedTask, Failure, yield_now};
 use keel_process::usage::count_descriptors;
+use std::cell::Cell;
 use std::io;
+use std::mem::ManuallyDrop;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -20,42 +23,78 @@ const FINAL_ROUNDS: usize = 16;
 /// Memory that is registered with each ring for direct I/O. glommio allocates more if needed.
 const IO_MEMORY: usize = 64 * 1024;
 
-/// Runs `main` to its end on a new executor.
+thread_local! {
+    /// The executor of [`reserve_rings`]. The thread's end must not drop it, since glommio's own state may be gone then.
+    static RESERVED: Cell<Option<ManuallyDrop<LocalExecutor>>> = const { Cell::new(None) };
+}
+
+/// Creates the rings for a server that the calling thread is going to run. Unlike after [`probe`], that server cannot
+/// lack locked memory, whatever the user's other processes take.
+///
+/// # Errors
+///
+/// What prevents the use of io_uring, and how to change it.
+#[doc(hidden)]
+pub fn reserve_rings() -> Result<(), Failure> {
+    let make = || probe().and_then(|()| check_spare_memory()).and_then(|()| executor());
+    RESERVED.set(Some(RESERVED.take().map_or_else(|| make().map(ManuallyDrop::new), Ok)?));
+    Ok(())
+}
+
+/// Runs `main` to its end on a new executor with rings.
 pub(crate) fn block_on<F: Future>(main: F) -> Result<F::Output, Failure> {
-    let executor = executor()?;
-    let reactor = Reactor::install()
-        .map_err(|error| Failure::new(format!("cannot create an epoll set: {error}")))?;
+    let (executor, reactor) = (executor()?, reactor()?);
     // Each wrapper would double the size of a future that is not boxed.
     let main = Box::pin(main);
     Ok(executor.run(tracked(async {
         let _reactor = glommio::spawn_local(Rc::clone(&reactor).run());
-        let result = main.await;
-        for _ in 0..FINAL_ROUNDS {
-            yield_now().await;
-        }
+        let result = with_final_rounds(main).await;
         finish_pool(&reactor).await;
         result
     })))
 }
 
-/// Measures how many file descriptors an executor holds.
+/// Runs `main` to its end on a new executor that has only sockets, timers and detached tasks.
+pub(crate) fn block_on_without_rings<T: 'static>(
+    main: impl Future<Output = T> + 'static,
+) -> Result<T, Failure> {
+    Ok(Ringless::run(reactor()?, with_final_rounds(Box::pin(main))))
+}
+
+async fn with_final_rounds<F: Future>(main: F) -> F::Output {
+    let result = main.await;
+    for _ in 0..FINAL_ROUNDS {
+        yield_now().await;
+    }
+    result
+}
+
+/// Measures how many file descriptors the executor of a further shard holds.
 #[doc(hidden)]
 #[must_use]
 pub fn executor_descriptors() -> Option<usize> {
     let before = count_descriptors()?;
-    // An executor leaves state behind in its thread.
-    let trial =
-        std::thread::Builder::new().spawn(|| block_on(async { count_descriptors() }).ok()?);
-    trial.ok()?.join().ok()??.checked_sub(before)
+    block_on_without_rings(async { count_descriptors() }).ok()??.checked_sub(before)
 }
 
-/// Spawns a task, and polls it at once. Dropping the result cancels it.
+/// Spawns a task on an executor with rings, and polls it at once. Dropping the result cancels it.
 pub(crate) fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> Task<T> {
     glommio::spawn_local(tracked(task))
 }
 
+/// Spawns a detached task, and polls it at once.
+pub(crate) fn spawn_detached<T: 'static>(task: BoxedTask<T>) {
+    match Ringless::current() {
+        Some(shard) => shard.spawn(Box::pin(async { drop(task.await) })),
+        None => drop(spawn(task).detach()),
+    }
+}
+
 /// Spawns a detached task behind those that are ready.
-pub(crate) fn spawn_later(task: impl Future<Output = ()> + 'static) {
+pub(crate) fn spawn_later(task: BoxedTask) {
+    if let Some(shard) = Ringless::current() {
+        return shard.spawn_later(task);
+    }
     glommio::spawn_local_into(tracked(task), TaskQueueHandle::default())
         .expect("each executor has that queue")
         .detach();
@@ -70,8 +109,15 @@ pub(crate) fn spawn_blocking<T: Send + 'static>(
     result
 }
 
-/// Creates a thread's executor with its rings.
+fn reactor() -> Result<Rc<Reactor>, Failure> {
+    Reactor::install().map_err(|error| Failure::new(format!("cannot create an epoll set: {error}")))
+}
+
+/// Creates a thread's executor with its rings, unless one is reserved.
 fn executor() -> Result<LocalExecutor, Failure> {
+    if let Some(reserved) = RESERVED.take() {
+        return Ok(ManuallyDrop::into_inner(reserved));
+    }
     let executor = LocalExecutorBuilder::new(Placement::Unbound)
         // The reactor ends each round of tasks, so no timer has to.
         .preempt_timer(NEVER)

@@ -6,9 +6,10 @@
 //!                 └── hub ◄── Arc<Batch> ──────────────────────┘  └─► disk ─► the ring's fdatasync
 //! ```
 //!
-//! A shard is a thread with a glommio executor and its rings. All shards accept on the same port,
+//! A shard is a thread with an executor. All shards accept on the same port,
 //! and a connection is served by the shard that has the fewest connections when it is accepted.
-//! Shard 0 also runs the driver, the links to peers and the commits. What does not depend on the
+//! Shard 0 also runs the driver, the links to peers and the commits, so only its executor is
+//! glommio's and has rings. What does not depend on the
 //! runtime (services, driver, links, recovery) is in `keel-server`, and is the same as with tokio.
 //! The disk is that of `keel-storage`, with [`ring_lane`] for
 //! its log.
@@ -43,7 +44,7 @@ mod tests;
 
 pub use disk::ring_lane;
 #[doc(hidden)]
-pub use executor::executor_descriptors;
+pub use executor::{executor_descriptors, reserve_rings};
 pub use keel_server::Ready;
 pub use probe::probe;
 pub use run::{resume, serve};

@@ -1,7 +1,7 @@
 //! The glommio runtime as the server uses it, and its sockets.
 
 use crate::clock::{Clock, MovableTimer, Timers};
-use crate::executor::{spawn, spawn_later};
+use crate::executor::{spawn_detached, spawn_later};
 use crate::reactor::{Direction, PolledSocket};
 use hyper_util::rt::TokioIo;
 use keel_host::net::{dial, resolve_first, tune};
@@ -86,7 +86,7 @@ impl Host for Ring {
     }
 
     fn spawn_boxed<T: 'static>(&self, task: BoxedTask<T>) {
-        spawn(task).detach();
+        spawn_detached(task);
     }
 }
 

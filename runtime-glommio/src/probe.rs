@@ -3,15 +3,20 @@
 use keel_host::Failure;
 use keel_storage::tuning::TuningCall;
 use rustix::io::Errno;
-use rustix::io_uring::IoringRegisterOp::RegisterProbe;
+use rustix::io_uring::IoringRegisterOp::{RegisterBuffers, RegisterProbe, UnregisterBuffers};
 use rustix::io_uring::{
     IoringEnterFlags, io_uring_enter, io_uring_params, io_uring_register, io_uring_setup,
 };
 use rustix::process::{Resource, getrlimit};
-use std::fs;
+use std::io::IoSliceMut;
+use std::os::fd::OwnedFd;
+use std::{fs, ptr};
 
 /// Bytes of locked memory that glommio requires.
 const MEMLOCK_MIN: u64 = 512 * 1024;
+
+/// Locked memory that is enough for the smallest ring.
+const SPARE_MEMORY: usize = 32 * 1024;
 
 /// The oldest kernel with every operation that glommio requires.
 const KERNEL_MIN: (u32, u32) = (5, 8);
@@ -36,7 +41,7 @@ pub fn probe() -> Result<(), Failure> {
              update the kernel"
         )));
     }
-    check_ring()?;
+    try_ring().map_err(ring_failure)?;
     let locked = getrlimit(Resource::Memlock).current.unwrap_or(u64::MAX);
     if locked < MEMLOCK_MIN {
         return Err(io_uring_failure(&format!(
@@ -48,11 +53,26 @@ pub fn probe() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks whether a ring can be created and used.
-fn check_ring() -> Result<(), Failure> {
-    let Err(error) = try_ring() else { return Ok(()) };
+/// Checks that locked memory is left for the ring with which glommio examines the kernel, since it panics if not.
+/// Another ring would not show that: the kernel releases it only some time after it is closed, but a buffer at once.
+pub(crate) fn check_spare_memory() -> Result<(), Failure> {
+    let ring = try_ring().map_err(ring_failure)?;
+    // On the heap it could lie in a huge page, all of which would be charged.
+    let mut spare = [0; SPARE_MEMORY];
+    let mut buffer = IoSliceMut::new(&mut spare);
+    // SAFETY: `buffer` has the layout of one `iovec`, which the call only reads. The ring gets no operation, so the
+    // kernel never accesses the memory that it names.
+    let registered =
+        unsafe { io_uring_register(&ring, RegisterBuffers, (&raw mut buffer).cast(), 1) };
+    // SAFETY: this operation takes no argument.
+    let release = |_| unsafe { io_uring_register(&ring, UnregisterBuffers, ptr::null(), 0) };
+    registered.and_then(release).map(drop).map_err(ring_failure)
+}
+
+/// Says what to change after an error of a ring.
+fn ring_failure(error: Errno) -> Failure {
     let forbidden = fs::read_to_string(IO_URING_DISABLED_PATH).is_ok_and(|text| text.trim() != "0");
-    Err(io_uring_failure(&match error {
+    io_uring_failure(&match error {
         Errno::PERM if forbidden => format!(
             "{IO_URING_DISABLED_PATH} forbids io_uring: set it to 0 (`sysctl -w kernel.io_uring_disabled=0`), or \
              run this process as one that it allows"
@@ -67,12 +87,12 @@ fn check_ring() -> Result<(), Failure> {
              (`ulimit -l 8192`)"
         ),
         error => format!("io_uring cannot be set up: {error}"),
-    }))
+    })
 }
 
 /// Creates the smallest ring and makes the first system calls that glommio makes: a seccomp profile
 /// may allow one of them and forbid another.
-fn try_ring() -> rustix::io::Result<()> {
+fn try_ring() -> rustix::io::Result<OwnedFd> {
     if !TuningCall::IoUring.is_survivable() {
         return Err(Errno::PERM);
     }
@@ -86,7 +106,7 @@ fn try_ring() -> rustix::io::Result<()> {
     unsafe { io_uring_register(&ring, RegisterProbe, (&raw mut known).cast(), 0)? };
     // SAFETY: the call submits no operation and waits for none.
     unsafe { io_uring_enter(&ring, 0, 0, IoringEnterFlags::empty())? };
-    Ok(())
+    Ok(ring)
 }
 
 fn io_uring_failure(why: &str) -> Failure {

@@ -1,7 +1,7 @@
 //! Starts a server with the machine's rings, clock, threads and signals.
 
 use crate::disk::ring_lane;
-use crate::executor::{block_on, spawn};
+use crate::executor::{block_on, block_on_without_rings, spawn};
 use crate::net::{Ring, RingListener};
 use crate::probe::probe;
 use keel_host::disk::{CommitMethod, DiskFailure, MakeLane, PolledDisk};
@@ -127,11 +127,11 @@ async fn run_first_shard(
     result
 }
 
-/// Runs a shard on a thread of its own.
+/// Runs a further shard on a thread of its own. It has no files, and so needs no rings.
 fn spawn_shard(shard: Shard<Ring>) -> Result<(), Failure> {
     let results = shard.results();
     let body = move || {
-        if let Err(failure) = block_on(shard.run()) {
+        if let Err(failure) = block_on_without_rings(shard.run()) {
             results.report(Err(failure));
         }
     };

@@ -115,8 +115,10 @@ impl Runtime {
 /// Why `--runtime=glommio` does not work with this build on this machine; `None` if it does.
 #[must_use]
 pub fn why_not_glommio() -> Option<String> {
-    let (runtime, why) = best();
-    why.filter(|_| runtime == Runtime::Tokio)
+    #[cfg(has_glommio)]
+    return keel_runtime_glommio::probe().err().map(|failure| failure.to_string());
+    #[cfg(not(has_glommio))]
+    best().1
 }
 
 #[cfg(has_glommio)]
@@ -132,7 +134,7 @@ fn glommio() -> Result<Runtime, ExitError> {
 
 #[cfg(has_glommio)]
 fn best() -> (Runtime, Option<String>) {
-    match keel_runtime_glommio::probe() {
+    match keel_runtime_glommio::reserve_rings() {
         Ok(()) => (Runtime::Glommio, Some(String::from("io_uring is available"))),
         Err(failure) => (Runtime::Tokio, Some(failure.to_string())),
     }

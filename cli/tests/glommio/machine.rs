@@ -1,18 +1,53 @@
-//! More connections than a ring holds at once, and clients that disappear.
+//! Many cores, more connections than a ring holds at once, and clients that disappear.
 
 use crate::FLAGS;
 use keel_load::http2::{Conn, ConnectionEvent};
 use keel_testing::calls::{KeyWatch, Rpc, sized_put_request};
-use keel_testing::server::Server;
+use keel_testing::files::temp_dir;
+use keel_testing::server::{Server, alone};
 use keel_testing::{block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 
 /// Several times the number of operations that a ring accepts at once.
 const MANY: usize = 1000;
+
+/// Starts a member that chooses its runtime, after the words in `under`, and writes through it.
+fn start_auto(dir: &Path, under: &[&str]) -> Server {
+    let launch = alone(&ours(), dir, &["--runtime=auto"]).wrapped_in(under);
+    let server = block_on(Server::launch(launch));
+    assert_eq!(server.ctl().ok("put key value"), "OK\n");
+    server
+}
+
+#[test]
+fn only_one_of_many_shards_has_rings() {
+    let dir = temp_dir();
+    let mut server = start_auto(dir.path(), &["env", "GOMAXPROCS=64"]);
+    let entries = |folder: &str| {
+        let all = fs::read_dir(format!("/proc/{}/{folder}", server.pid())).expect("it runs");
+        all.flatten().map(|entry| entry.path())
+    };
+    let rings = entries("fd").filter_map(|it| fs::read_link(it).ok());
+    assert_eq!(rings.filter(|to| to.as_os_str() == "anon_inode:[io_uring]").count(), 3);
+    let names = entries("task").filter_map(|it| fs::read_to_string(it.join("comm")).ok());
+    assert!(names.filter(|name| name == "keel-shard\n").count() >= 4);
+    server.stop_cleanly();
+}
+
+/// A new kernel has no rings for the last of them. In a user namespace, root's limit counts too.
+#[test]
+fn auto_serves_when_other_members_have_taken_the_locked_memory() {
+    let dirs = [(); 6].map(|()| temp_dir());
+    let under = ["unshare", "--map-root-user", "sh", "-c", r#"ulimit -l 512 && exec "$0" "$@""#];
+    let servers = dirs.each_ref().map(|dir| start_auto(dir.path(), &under));
+    servers.into_iter().for_each(|mut server| server.stop_cleanly());
+}
 
 /// Each connection waits in the ring from its start, and all get a response.
 #[test]

@@ -1,7 +1,7 @@
 //! Sockets on the loopback interface, without a protocol.
 
 use super::*;
-use crate::executor::run_test;
+use crate::executor::{run_test, spawn};
 use std::io::Write as _;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -3,7 +3,7 @@
 //! Each time that glommio sleeps by itself, it cancels and sets timers on two rings, links the rings, and interrupts
 //! the process's other cores with a memory barrier. That costs as much CPU time as the request that wakes it. So this
 //! task is always ready, and sleeps in one `epoll_wait` when no other is. glommio runs the tasks, and does the I/O
-//! of the log.
+//! of the log. That is on shard 0: the others have no rings, and their reactor runs the tasks (`ringless.rs`).
 //!
 //! ```text
 //!   ┌─► look at the epoll set ─► let glommio poll its rings ─► run the woken tasks ─┐
@@ -11,24 +11,27 @@
 //!   └───────────────────────────────────────────────────────────────────────────────┘
 //! ```
 
+mod ringless;
 mod rings;
 mod sockets;
 mod tasks;
 mod timers;
 
+pub(crate) use ringless::Ringless;
 pub(crate) use rings::{finish_pool, on_pool, on_ring};
 pub(crate) use sockets::{Direction, PolledSocket};
 pub(crate) use tasks::tracked;
 pub(crate) use timers::TimerEntry;
 
 use keel_host::yield_now;
+use ringless::OwnTasks;
 use rings::RingSet;
 use rustix::buffer::spare_capacity;
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::io::Errno;
 use sockets::SocketSet;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::{Rc, Weak};
@@ -55,6 +58,8 @@ pub(crate) struct Reactor {
     tasks: TaskSet,
     timers: TimerSet,
     rings: RingSet,
+    is_ringless: Cell<bool>,
+    own_tasks: OwnTasks,
 }
 
 impl Reactor {
@@ -76,6 +81,8 @@ impl Reactor {
             tasks,
             timers,
             rings: RingSet::default(),
+            is_ringless: Cell::new(false),
+            own_tasks: OwnTasks::default(),
         });
         REACTOR.set(Rc::downgrade(&reactor));
         Ok(reactor)

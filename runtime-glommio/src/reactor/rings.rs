@@ -22,7 +22,7 @@ const OVERSLEEP_MAX: Duration = Duration::from_millis(10);
 pub(super) struct RingSet {
     have_work: Cell<bool>,
     idle_poll_due: Cell<Option<Instant>>,
-    /// Whether they are in the epoll set. Only a shard that uses them adds them.
+    /// Whether they are in the epoll set.
     are_watched: Cell<bool>,
     /// Each job on glommio's thread for blocking work has a clone, until a poll finds its end.
     jobs: Rc<()>,

@@ -19,7 +19,7 @@ const POLLS_PER_LOOK: usize = 32;
 
 #[derive(Debug)]
 pub(super) struct TaskSet {
-    /// glommio's wakers, which never leave the thread.
+    /// glommio's wakers, which never leave the thread. Without rings they only occupy the keys.
     wakers: RefCell<Slab<Waker>>,
     woken: RefCell<Vec<usize>>,
     /// Those that go on after the next look at the sockets.
@@ -51,7 +51,7 @@ struct TaskWaker {
 }
 
 /// A task's place in the set.
-struct TaskEntry {
+pub(super) struct TaskEntry {
     reactor: Rc<Reactor>,
     waker: Arc<TaskWaker>,
 }
@@ -62,7 +62,7 @@ pub(crate) async fn tracked<F: Future>(task: F) -> F::Output {
     let Some(reactor) = Reactor::current() else { return task.await };
     // glommio's waker is the same in each poll of a task.
     let entry = TaskEntry::new(reactor, poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
-    let waker = Waker::from(Arc::clone(&entry.waker));
+    let waker = entry.waker();
     poll_fn(|_| {
         entry.begin_poll();
         task.as_mut().poll(&mut Context::from_waker(&waker))
@@ -102,6 +102,12 @@ impl TaskSet {
         self.remote.lock().is_asleep = false;
         self.polls_since_look.set(0);
         self.woken.borrow_mut().append(&mut self.yielded.borrow_mut());
+    }
+
+    /// Moves the keys of the woken tasks to a list.
+    pub(super) fn take_woken(&self, keys: &mut Vec<usize>) {
+        keys.append(&mut self.woken.borrow_mut());
+        keys.append(&mut self.remote.lock().woken);
     }
 
     /// Puts the woken tasks into glommio's queue.
@@ -154,7 +160,7 @@ impl Wake for TaskWaker {
 }
 
 impl TaskEntry {
-    fn new(reactor: Rc<Reactor>, waker: Waker) -> TaskEntry {
+    pub(super) fn new(reactor: Rc<Reactor>, waker: Waker) -> TaskEntry {
         let (key, remote) =
             (reactor.tasks.wakers.borrow_mut().insert(waker), Arc::clone(&reactor.tasks.remote));
         TaskEntry {
@@ -163,7 +169,15 @@ impl TaskEntry {
         }
     }
 
-    fn begin_poll(&self) {
+    pub(super) fn key(&self) -> usize {
+        self.waker.key
+    }
+
+    pub(super) fn waker(&self) -> Waker {
+        Waker::from(Arc::clone(&self.waker))
+    }
+
+    pub(super) fn begin_poll(&self) {
         // A swap, to see what was written before a wake-up that found the flag set.
         self.waker.is_woken.swap(false, AcqRel);
         self.reactor.tasks.has_run.set(true);
