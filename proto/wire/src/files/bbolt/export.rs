@@ -5,13 +5,15 @@
 //! ```
 //!
 //! The root comes last and the metas point to it, so the buckets are read twice: a [`Survey`]
-//! counts the pages, the [`Export`] writes them. Only the open pages are held in memory.
+//! counts the pages, the [`Export`] writes them. Only the open pages and a byte for each leaf are
+//! held in memory.
 
 use super::contents::{Bucket, Contents, Items};
-use super::load::{FinishedTree, PageSink, TreeBuilder};
+use super::load::{FinishedTree, PageSink, TreeBuilder, TreeLayout, TreeSurvey};
 use super::page::{ELEMENT, FREELIST, HEADER, Header, META, Meta, PAGE};
 use bytes::{BufMut, Bytes, BytesMut};
 use keel_core::mvcc::{DamagedChunk, KvView};
+use std::collections::VecDeque;
 
 /// The first page of the buckets: two metas and the freelist precede it.
 const FIRST: u64 = 3;
@@ -36,7 +38,13 @@ pub fn export(contents: Contents) -> Export {
 /// The first pass, which measures the file.
 #[derive(Debug)]
 pub struct Survey {
-    run: Run,
+    walk: BucketWalk,
+    /// The current bucket, and the tree of the buckets themselves.
+    tree: TreeSurvey,
+    names: TreeSurvey,
+    /// Those of the finished buckets, and at last that of the names.
+    layouts: VecDeque<TreeLayout>,
+    sheets: PageSink,
     root: Option<u64>,
     /// The store from which the keys come, if they do.
     source: Option<KvView>,
@@ -46,28 +54,55 @@ impl Survey {
     /// Begins with buckets ordered by name.
     #[must_use]
     pub fn new(buckets: Vec<Bucket>) -> Survey {
-        Survey { run: Run::new(buckets, PageSink::counted(FIRST)), root: None, source: None }
+        Survey {
+            walk: BucketWalk::new(buckets),
+            tree: TreeSurvey::new(),
+            names: TreeSurvey::new(),
+            layouts: VecDeque::new(),
+            sheets: PageSink::counted(FIRST),
+            root: None,
+            source: None,
+        }
     }
 
     /// Measures up to `items` more items, fewer if they are large. Returns whether the survey is complete.
-    pub fn step(&mut self, items: usize) -> bool {
-        // The values of a store are read, to verify them.
-        let last_page = self.run.sheets.next().saturating_add(items as u64);
-        for _ in 0..items {
-            if self.root.is_some() || self.run.sheets.next() > last_page {
-                break;
-            }
-            self.root = self.run.step();
+    pub fn step(&mut self, mut items: usize) -> bool {
+        while items > 0 && self.root.is_none() {
+            // The values of a store are read, to verify them.
+            items = items.saturating_sub(self.measure_next().div_ceil(PAGE).max(1));
         }
         self.root.is_some()
+    }
+
+    /// Measures one item, or ends a tree. Returns the bytes that it has read.
+    fn measure_next(&mut self) -> usize {
+        match self.walk.next() {
+            Visit::Item(key, value) => {
+                self.tree.push(key.len(), value.len(), &mut self.sheets);
+                return value.len();
+            }
+            Visit::EndOf(name) => {
+                let tree = std::mem::replace(&mut self.tree, TreeSurvey::new());
+                let (tree, layout) = tree.finish(true, &mut self.sheets);
+                self.layouts.push_back(layout);
+                self.names.push(name.len(), bucket_value(tree).len(), &mut self.sheets);
+            }
+            Visit::End => {
+                let names = std::mem::replace(&mut self.names, TreeSurvey::new());
+                let (names, layout) = names.finish(false, &mut self.sheets);
+                self.layouts.push_back(layout);
+                self.root = Some(root_page(&names));
+            }
+        }
+        0
     }
 
     /// Goes on to the second pass. The survey must be complete.
     #[must_use]
     pub fn finish(self) -> Export {
         let root = self.root.expect("only a survey that is done can be finished");
-        let high_water = self.run.sheets.next();
-        let run = Run::new(self.run.buckets, PageSink::kept(FIRST));
+        let high_water = self.sheets.next();
+        let run = Run::new(self.walk.buckets, self.layouts);
         let head = head(root, high_water, 1);
         let (head, left, buffer) = (head.freeze(), Bytes::new(), BytesMut::new());
         Export { run, source: self.source, root, high_water, done: false, head, left, buffer }
@@ -165,50 +200,82 @@ impl Export {
 }
 
 /// One pass over all buckets.
-struct Run {
+struct BucketWalk {
     buckets: Vec<Bucket>,
     /// The index of the current bucket.
     at: usize,
     /// Its remaining items; `None` before it has begun.
     items: Option<Items>,
-    load: TreeBuilder,
-    /// The tree of the buckets themselves.
-    names: TreeBuilder,
-    sheets: PageSink,
 }
 
-impl std::fmt::Debug for Run {
+/// What a pass meets next.
+enum Visit {
+    /// A key and its value.
+    Item(Bytes, Bytes),
+    /// The end of the bucket with this name.
+    EndOf(Bytes),
+    End,
+}
+
+impl std::fmt::Debug for BucketWalk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Run").field("buckets", &self.buckets).field("at", &self.at).finish()
+        f.debug_struct("BucketWalk").field("buckets", &self.buckets).field("at", &self.at).finish()
     }
 }
 
+impl BucketWalk {
+    fn new(buckets: Vec<Bucket>) -> BucketWalk {
+        BucketWalk { buckets, at: 0, items: None }
+    }
+
+    fn next(&mut self) -> Visit {
+        let Some(bucket) = self.buckets.get(self.at) else { return Visit::End };
+        if let Some((key, value)) = self.items.get_or_insert_with(|| (bucket.items)()).next() {
+            return Visit::Item(key, value);
+        }
+        (self.at, self.items) = (self.at + 1, None);
+        Visit::EndOf(bucket.name.clone())
+    }
+}
+
+/// The pass that writes the pages.
+#[derive(Debug)]
+struct Run {
+    walk: BucketWalk,
+    /// The current bucket, and the tree of the buckets themselves.
+    tree: TreeBuilder,
+    names: TreeBuilder,
+    /// Those of the later buckets.
+    layouts: VecDeque<TreeLayout>,
+    sheets: PageSink,
+}
+
 impl Run {
-    fn new(buckets: Vec<Bucket>, sheets: PageSink) -> Run {
-        let (load, names) = (TreeBuilder::values(), TreeBuilder::buckets());
-        Run { buckets, at: 0, items: None, load, names, sheets }
+    fn new(buckets: Vec<Bucket>, mut layouts: VecDeque<TreeLayout>) -> Run {
+        let names = TreeBuilder::buckets(layouts.pop_back().expect("the survey has the root"));
+        let tree = TreeBuilder::values(layouts.pop_front().unwrap_or_default());
+        Run { walk: BucketWalk::new(buckets), tree, names, layouts, sheets: PageSink::kept(FIRST) }
     }
 
     /// Processes one item, or ends a bucket. Returns the root's page once all pages are assigned.
     fn step(&mut self) -> Option<u64> {
-        let Some(bucket) = self.buckets.get(self.at) else {
-            let names = std::mem::replace(&mut self.names, TreeBuilder::buckets());
-            return match names.finish(false, &mut self.sheets) {
-                FinishedTree::Page(root) => Some(root),
-                FinishedTree::Inline(_) => unreachable!("the root is never inline"),
-            };
-        };
-        let items = self.items.get_or_insert_with(|| (bucket.items)());
-        if let Some((key, value)) = items.next() {
-            self.load.push(key, value, &mut self.sheets);
-            return None;
+        match self.walk.next() {
+            Visit::Item(key, value) => self.tree.push(key, value, &mut self.sheets),
+            Visit::EndOf(name) => {
+                let value = bucket_value(self.tree.finish(true, &mut self.sheets));
+                self.names.push(name, value, &mut self.sheets);
+                self.tree = TreeBuilder::values(self.layouts.pop_front().unwrap_or_default());
+            }
+            Visit::End => return Some(root_page(&self.names.finish(false, &mut self.sheets))),
         }
-        let load = std::mem::replace(&mut self.load, TreeBuilder::values());
-        let value = bucket_value(load.finish(true, &mut self.sheets));
-        self.names.push(bucket.name.clone(), value, &mut self.sheets);
-        self.items = None;
-        self.at += 1;
         None
+    }
+}
+
+fn root_page(names: &FinishedTree) -> u64 {
+    match names {
+        FinishedTree::Page(root) => *root,
+        FinishedTree::Inline(_) => unreachable!("the root is never inline"),
     }
 }
 

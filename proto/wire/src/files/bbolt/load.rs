@@ -1,9 +1,10 @@
-//! Packs sorted items into the pages of one tree, bottom up and in one pass.
+//! Packs sorted items into the pages of one tree, bottom up.
 //!
-//! A page is passed on as soon as it is full, so only one open page per level of the tree is held
-//! in memory, whatever the number of items. The same code runs twice: to count the pages, then to
-//! write them.
+//! A [`TreeSurvey`] sees only the sizes of the items. It chooses the leaves and counts the pages. A
+//! [`TreeBuilder`] then follows that choice. It passes a page on as soon as it is complete, so it
+//! holds only one open page per level of the tree, whatever the number of items.
 
+use super::leaves::{LeafPlanner, PlannedLeaf};
 use super::page::{
     BRANCH, ELEMENT, HEADER, Header, IS_BUCKET, KEY_MAX, LEAF, PAGE, VALUE_MAX, pages,
 };
@@ -16,7 +17,8 @@ const INLINE_MAX: usize = PAGE / 4;
 /// Values of at least this size are passed on as slices of the record instead of copies.
 const SHARED_MIN: usize = PAGE;
 
-static ZEROS: [u8; PAGE] = [0; PAGE];
+/// The rest of a page, or a key of which only the length matters.
+static ZEROS: [u8; KEY_MAX] = [0; KEY_MAX];
 
 /// Receives finished pages.
 #[derive(Debug)]
@@ -137,14 +139,53 @@ impl Branch {
     }
 }
 
+/// How many items each leaf of a tree has.
+pub(super) type TreeLayout = Vec<u8>;
+
+/// A tree whose pages are being counted.
+#[derive(Debug)]
+pub(super) struct TreeSurvey {
+    planner: LeafPlanner,
+    layout: TreeLayout,
+    branches: Branches,
+}
+
+impl TreeSurvey {
+    pub(super) fn new() -> TreeSurvey {
+        TreeSurvey { planner: LeafPlanner::new(), layout: Vec::new(), branches: Branches::new() }
+    }
+
+    /// Adds the next item.
+    pub(super) fn push(&mut self, key_len: usize, value_len: usize, sheets: &mut PageSink) {
+        assert!((1..=KEY_MAX).contains(&key_len), "a key of {key_len} bytes");
+        assert!(value_len <= VALUE_MAX, "a value of {value_len} bytes");
+        let leaves = self.planner.push(key_len, value_len);
+        self.layout.extend(leaves.iter().map(|leaf| leaf.items));
+        self.branches.count(&leaves, sheets);
+    }
+
+    /// Ends the tree as [`TreeBuilder::finish`] will, except that an inline page is blank.
+    pub(super) fn finish(self, inline: bool, sheets: &mut PageSink) -> (FinishedTree, TreeLayout) {
+        let TreeSurvey { planner, mut layout, mut branches } = self;
+        let leaves = planner.finish();
+        layout.extend(leaves.iter().map(|leaf| leaf.items));
+        if inline && layout.len() == 1 && leaves[0].size <= INLINE_MAX {
+            return (FinishedTree::Inline(Bytes::from_static(&ZEROS[..leaves[0].size])), layout);
+        }
+        branches.count(&leaves, sheets);
+        (FinishedTree::Page(branches.finish(sheets)), layout)
+    }
+}
+
 /// A tree under construction.
 #[derive(Debug)]
 pub(super) struct TreeBuilder {
     /// The flags of all items: whether values are buckets.
     flags: u32,
+    /// The open leaf and those after it.
+    layout: VecDeque<u8>,
     leaf: Leaf,
-    /// The open branch page of each level, lowest first.
-    branches: Vec<Branch>,
+    branches: Branches,
 }
 
 /// A finished tree.
@@ -158,33 +199,33 @@ pub(super) enum FinishedTree {
 
 impl TreeBuilder {
     /// A tree of plain values.
-    pub(super) fn values() -> TreeBuilder {
-        TreeBuilder { flags: 0, leaf: Leaf::new(), branches: Vec::new() }
+    pub(super) fn values(layout: TreeLayout) -> TreeBuilder {
+        let layout = layout.into();
+        TreeBuilder { flags: 0, layout, leaf: Leaf::new(), branches: Branches::new() }
     }
 
     /// A tree of buckets.
-    pub(super) fn buckets() -> TreeBuilder {
-        TreeBuilder { flags: IS_BUCKET, ..TreeBuilder::values() }
+    pub(super) fn buckets(layout: TreeLayout) -> TreeBuilder {
+        TreeBuilder { flags: IS_BUCKET, ..TreeBuilder::values(layout) }
     }
 
     /// Adds the next item. Keys must ascend strictly, which is checked.
     pub(super) fn push(&mut self, key: Bytes, value: Bytes, sheets: &mut PageSink) {
-        assert!((1..=KEY_MAX).contains(&key.len()), "a key of {} bytes", key.len());
-        assert!(value.len() <= VALUE_MAX, "a value of {} bytes", value.len());
         if let Some((last, _)) = self.leaf.items.last() {
             assert!(last < &key, "keys of a bucket rise: {last:?} before {key:?}");
         }
-        let grown = self.leaf.size + ELEMENT + key.len() + value.len();
-        if grown > PAGE && !self.leaf.items.is_empty() {
+        let held = self.leaf.items.len();
+        if self.layout.pop_front_if(|items| usize::from(*items) == held).is_some() {
             self.close_leaf(sheets);
         }
+        assert!(!self.layout.is_empty(), "the survey has seen every item");
         self.leaf.size += ELEMENT + key.len() + value.len();
         self.leaf.items.push((key, value));
     }
 
     /// Ends the tree. A small one becomes an inline page if that is allowed.
-    pub(super) fn finish(mut self, inline: bool, sheets: &mut PageSink) -> FinishedTree {
-        if inline && self.branches.is_empty() && self.leaf.size <= INLINE_MAX {
+    pub(super) fn finish(&mut self, inline: bool, sheets: &mut PageSink) -> FinishedTree {
+        if inline && self.branches.levels.is_empty() && self.leaf.size <= INLINE_MAX {
             let mut image = VecDeque::new();
             self.leaf.put(0, self.flags, &mut image);
             let image = image.pop_front().unwrap_or_default();
@@ -192,46 +233,72 @@ impl TreeBuilder {
             return FinishedTree::Inline(image);
         }
         self.close_leaf(sheets);
-        let mut level = 0;
-        loop {
-            let top = level + 1 == self.branches.len();
-            if let ([(_, only)], true) = (self.branches[level].children.as_slice(), top) {
-                return FinishedTree::Page(*only);
-            }
-            let all = self.branches[level].children.len();
-            self.close_branch(level, all, sheets);
-            level += 1;
-        }
+        FinishedTree::Page(self.branches.finish(sheets))
     }
 
     fn close_leaf(&mut self, sheets: &mut PageSink) {
         let leaf = std::mem::replace(&mut self.leaf, Leaf::new());
         let first = leaf.items.first().map(|(key, _)| key.clone()).unwrap_or_default();
         let id = sheets.page(leaf.size, |id, out| leaf.put(id, self.flags, out));
-        self.adopt(0, first, id, sheets);
+        self.branches.adopt(0, first, id, sheets);
+    }
+}
+
+/// The pages above the leaves.
+#[derive(Debug)]
+struct Branches {
+    /// The open page of each level, lowest first.
+    levels: Vec<Branch>,
+}
+
+impl Branches {
+    fn new() -> Branches {
+        Branches { levels: Vec::new() }
+    }
+
+    /// Adds leaves whose pages are only counted.
+    fn count(&mut self, leaves: &[PlannedLeaf], sheets: &mut PageSink) {
+        for leaf in leaves {
+            let id = sheets.page(leaf.size, |_, _| unreachable!("a survey keeps no pages"));
+            self.adopt(0, Bytes::from_static(&ZEROS[..leaf.first_key_len]), id, sheets);
+        }
+    }
+
+    /// Closes all levels. Returns the root's page.
+    fn finish(&mut self, sheets: &mut PageSink) -> u64 {
+        let mut level = 0;
+        loop {
+            let top = level + 1 == self.levels.len();
+            if let ([(_, only)], true) = (self.levels[level].children.as_slice(), top) {
+                return *only;
+            }
+            let all = self.levels[level].children.len();
+            self.close_branch(level, all, sheets);
+            level += 1;
+        }
     }
 
     /// Adds a page to the open branch page of a level.
     fn adopt(&mut self, level: usize, key: Bytes, id: u64, sheets: &mut PageSink) {
-        if level == self.branches.len() {
-            self.branches.push(Branch::new());
+        if level == self.levels.len() {
+            self.levels.push(Branch::new());
         }
-        let branch = &self.branches[level];
+        let branch = &self.levels[level];
         let held = branch.children.len();
         // bbolt's rebalancing fails on a branch page with one child. The last child is left for the
         // next page, so the open branch page never has fewer than two.
         if branch.size + ELEMENT + key.len() > PAGE && held > 2 {
             self.close_branch(level, held - 1, sheets);
         }
-        self.branches[level].push(key, id);
+        self.levels[level].push(key, id);
     }
 
     /// Writes the first `count` children of a level as a page; the others stay in the open one.
     fn close_branch(&mut self, level: usize, count: usize, sheets: &mut PageSink) {
-        let mut closed = std::mem::replace(&mut self.branches[level], Branch::new());
+        let mut closed = std::mem::replace(&mut self.levels[level], Branch::new());
         for (key, id) in closed.children.split_off(count) {
             closed.size -= ELEMENT + key.len();
-            self.branches[level].push(key, id);
+            self.levels[level].push(key, id);
         }
         assert!(closed.children.len() >= 2, "a branch has at least two children");
         let first = closed.children[0].0.clone();

@@ -14,6 +14,7 @@ mod contents;
 mod copy;
 mod export;
 mod hash;
+mod leaves;
 mod load;
 mod page;
 mod read;
