@@ -360,4 +360,7 @@ mutants! {
 
     // The archive's format.
     CompressesBesideOlderMember: "The archive is compressed although a member cannot read that.",
+
+    // Rollback mode.
+    EtcdLogKeepsLogins: "A login reaches etcd's log as it is, so a replay issues its token again.",
 }

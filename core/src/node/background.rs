@@ -65,7 +65,12 @@ impl Node {
     /// The applied state, for a checkpoint or a snapshot.
     #[must_use]
     pub fn checkpoint(&self) -> Arc<Checkpoint> {
-        self.state.checkpoint(self.lineage(), self.raft.config().clone()).finish()
+        self.checkpoint_in_steps().finish()
+    }
+
+    /// The same state, whose leases the caller copies in steps.
+    pub(crate) fn checkpoint_in_steps(&self) -> crate::steps::Steps<Arc<Checkpoint>> {
+        self.state.checkpoint(self.lineage(), self.raft.config().clone())
     }
 
     /// The hard state and the entries after the applied state; `None` unless the disk was given just those.

@@ -1,5 +1,6 @@
 //! Which of a directory's two copies counts: the member's own files, or etcd's.
 
+use super::login::is_same_entry;
 use super::overlap::Divergence;
 use crate::entry::{EntryKind, HardState, RawEntry};
 use crate::storage::planner::Recovered;
@@ -138,7 +139,7 @@ impl OwnLog<'_> {
         let last = self.entries.last().map_or(self.base.0, |entry| entry.index);
         // Equal terms are not enough: `--force-new-cluster` replaces entries within their term.
         let logged = entries.take_while(|entry| entry.index <= last).filter_map(|entry| {
-            let own = self.entry(entry.index).map(|own| (entry.index, *own == entry));
+            let own = self.entry(entry.index).map(|own| (entry.index, is_same_entry(own, &entry)));
             own.or_else(|| has(entry.index, entry.term))
         });
         let mut matched = Index(0);

@@ -12,14 +12,16 @@
 //! Draining also verifies the state's checksums: etcd's files may be the only intact copy.
 
 use super::files::{EtcdOp, RollbackOptions};
+use super::growth::ReplayGrowth;
 use super::job::{JobOutcome, RollbackEvent, RollbackJob, WriteLimits};
 use super::planner::{EtcdFilesEnd, RollbackPlanner};
-use super::renewal::{AGE_MIN, PageOverhead, age_max, endangers_quota, record_bytes};
+use super::renewal::{AGE_MIN, PageOverhead, age_max, endangers_quota, growth_max, record_bytes};
 use super::start::opening;
 use crate::limits::{FIRST_SEGMENT_BYTES, GROUP_BYTES};
 use crate::members::Cluster;
 use crate::node::Node;
 use crate::output::Output;
+use crate::steps::Steps;
 use crate::storage::disk::Lane;
 use crate::storage::disk_budget::{Demand, DiskBudget, FILES_PER_ROOM, SpacePriority};
 use crate::storage::planner::{FileOptions, Planner, RollbackClaim};
@@ -99,11 +101,11 @@ pub struct Rollback {
     overhead: PageOverhead,
     /// Zero means none.
     quota: u64,
-    token_ttl: Duration,
-    /// The size of the store's records at the last tick, and what was added since the newest database was begun.
-    /// A deletion or a put of the old value adds far more than its entry has.
-    record_bytes: Option<u64>,
-    added_bytes: u64,
+    /// What a replay adds to the newest database that was begun, and what it added when that took its place.
+    growth: ReplayGrowth,
+    growth_in_renewal: u64,
+    /// The state for the next database, while its leases are being copied.
+    copy: Option<Steps<Arc<Checkpoint>>>,
     /// Whether this process has written the database. Of any other it knows neither the age nor what the log adds.
     is_database_own: bool,
     /// The expected length of the next database, and the length of the last.
@@ -140,6 +142,7 @@ impl Rollback {
             stored_cluster: Arc::clone(&end.cluster),
             newest: end.database,
             applied: end.database,
+            growth: ReplayGrowth::of_log(end.log_bytes),
             planner: RollbackPlanner::new(RollbackOptions::default(), end),
             bypassed: VecDeque::new(),
             opening: VecDeque::new(),
@@ -148,9 +151,8 @@ impl Rollback {
             events: VecDeque::new(),
             overhead: PageOverhead::UNKNOWN,
             quota: 0,
-            token_ttl: Duration::MAX,
-            record_bytes: None,
-            added_bytes: 0,
+            growth_in_renewal: 0,
+            copy: None,
             is_database_own: false,
             next_bytes: 0,
             database_bytes,
@@ -185,13 +187,6 @@ impl Rollback {
         Rollback { quota: u64::try_from(bytes).unwrap_or(0), ..self }
     }
 
-    /// The same for a member with this `--auth-token-ttl`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_token_ttl(self, token_ttl: Duration) -> Rollback {
-        Rollback { token_ttl, ..self }
-    }
-
     /// What a budget allows etcd's files.
     #[must_use]
     pub fn limits(options: &FileOptions, budget: &DiskBudget) -> WriteLimits {
@@ -205,6 +200,9 @@ impl Rollback {
 
     /// Takes an [`Output::Persist`], [`Output::Store`] or [`Output::Defragment`].
     pub fn queue(&mut self, output: Output) {
+        if let Output::Persist { write, .. } = &output {
+            write.entries.iter().for_each(|entry| self.growth.add_entry(entry));
+        }
         match self.phase {
             Clearing | Suspended => self.bypassed.push_back(output),
             Active | Draining | Barring | Resuming => self.planner.queue(output),
@@ -270,6 +268,7 @@ impl Rollback {
 
     /// Asks for the final database. The node takes no more inputs.
     pub fn finish(&mut self) {
+        self.copy = None;
         let tries = !mutant!(NoFinalDatabase);
         self.finishing = Some(FinalAttempts { beside_old: tries, alone: tries });
     }
@@ -306,7 +305,7 @@ impl Rollback {
         // etcd's files are then the intact copy, and must be neither replaced nor deleted.
         let is_damaged = view.kv.damage().is_some();
         match self.phase {
-            _ if is_damaged => {}
+            _ if is_damaged => self.copy = None,
             Active | Resuming => self.suspend_if_short(own),
             Suspended => self.resume_if_room_lasts(node, own),
             Draining | Barring | Clearing => {}
@@ -315,11 +314,7 @@ impl Rollback {
         if matches!(self.phase, Active | Resuming) {
             self.planner.options.file_bytes = self.write_limits(own).log_file_bytes;
             self.planner.options.age_max = if self.is_database_own {
-                age_max(
-                    self.database_bytes,
-                    self.next_bytes,
-                    self.planner.replays_login().then_some(self.token_ttl),
-                )
+                age_max(self.database_bytes, self.next_bytes)
             } else {
                 AGE_MIN
             };
@@ -327,6 +322,7 @@ impl Rollback {
             self.planner.tick(now, view.index);
             if self.is_active() && !is_damaged {
                 self.renew_if_due(node, &view, &own.budget());
+                self.continue_copy();
             }
             if self.finishing.is_some() {
                 self.planner.seal();
@@ -343,13 +339,13 @@ impl Rollback {
             Verification::Of(_) | Verification::Over => {}
         }
         let due = [planner_due, self.deadline, Some(self.retry_at)];
-        due.into_iter().flatten().filter(|due| *due > now).min()
+        let later = due.into_iter().flatten().filter(|due| *due > now).min();
+        if self.copy.is_some() { Some(now) } else { later }
     }
 
     fn measure(&mut self, view: &View) {
-        let bytes = record_bytes(&view.kv);
-        self.added_bytes += bytes.saturating_sub(self.record_bytes.replace(bytes).unwrap_or(bytes));
-        self.next_bytes = self.overhead.database_bytes(bytes);
+        self.growth.observe(&view.kv);
+        self.next_bytes = self.overhead.database_bytes(record_bytes(&view.kv));
         // A store that hovers at the quota is reported once.
         let limit = if self.is_over_quota { self.quota / 10 * 9 } else { self.quota };
         let is_over = self.quota > 0 && self.next_bytes >= limit;
@@ -387,6 +383,7 @@ impl Rollback {
                 if is_relapse { (2 * self.backoff).min(BACKOFF_MAX) } else { BACKOFF_MIN };
             (self.phase, self.deadline) = (Draining, Some(self.now.after(GRACE)));
             self.opening.clear();
+            self.copy = None;
         }
     }
 
@@ -416,7 +413,8 @@ impl Rollback {
     }
 
     fn renew_if_due(&mut self, node: &Node, view: &View, budget: &DiskBudget) {
-        if view.index <= self.planner.end.database || self.planner.has_database_under_way() {
+        let is_under_way = self.copy.is_some() || self.planner.has_database_under_way();
+        if view.index <= self.planner.end.database || is_under_way {
             return;
         }
         if let Some(attempts) = &mut self.finishing {
@@ -426,7 +424,8 @@ impl Rollback {
             let new = Demand::state(self.next_bytes).and(budget.margin());
             let fits_alone = budget.freeing(old).fits(SpacePriority::Rollback, new);
             if core::mem::take(&mut attempts.beside_old) {
-                self.planner.write_database(node.checkpoint());
+                let rest = node.unapplied_log().map(|(_, entries)| entries);
+                self.planner.write_final_database(node.checkpoint(), rest);
             } else if attempts.alone && fits_alone && node.unapplied_log().is_some() {
                 self.suspend();
             }
@@ -436,21 +435,31 @@ impl Rollback {
         let after = budget.reserving(Demand::state(self.next_bytes));
         let log_room = after.log_room(SpacePriority::Rollback);
         self.planner.options.log_bytes_max = log_room.min(RollbackOptions::default().log_bytes_max);
-        // A compaction in the same tick hides what was added, but the log still shows it.
-        let added = self.added_bytes.max(self.planner.end.log_bytes);
-        if endangers_quota(self.quota, self.database_bytes, self.next_bytes, added) {
+        let allowed = growth_max(self.quota, self.database_bytes, self.growth_in_renewal);
+        let lengths = (self.database_bytes, self.next_bytes);
+        if endangers_quota(self.quota, lengths, self.growth.bytes(), allowed) {
             self.planner.demand_database();
         }
         if !self.planner.wants_database(view) {
             return;
         }
         match budget.admit(SpacePriority::Rollback, Demand::state(self.next_bytes)) {
-            Ok(()) => self.planner.write_database(node.checkpoint()),
+            Ok(()) => {
+                self.growth.restart();
+                self.copy = Some(node.checkpoint_in_steps());
+            }
             Err(_) if self.is_postponed => {}
             Err(shortfall) => {
                 self.is_postponed = true;
                 self.events.push_back(RollbackEvent::Postponed(shortfall));
             }
+        }
+    }
+
+    fn continue_copy(&mut self) {
+        if let Some(state) = self.copy.as_mut().and_then(Steps::step) {
+            self.copy = None;
+            self.planner.write_database(state);
         }
     }
 
@@ -505,7 +514,11 @@ impl Rollback {
         let kind = match &ops[..] {
             [EtcdOp::WriteDatabase(state)] => {
                 let (index, record_bytes) = (state.index, record_bytes(&state.kv));
-                (self.newest, self.added_bytes) = (index, 0);
+                self.newest = index;
+                // A renewal counts from the moment of its state.
+                if !self.is_renewing() {
+                    self.growth.restart();
+                }
                 self.next_stale_since = (self.applied > index).then_some(self.now);
                 JobKind::WriteDatabase { index, record_bytes }
             }
@@ -557,6 +570,7 @@ impl Rollback {
             JobKind::Open | JobKind::WriteDatabase { .. } => self.end_step(),
             JobKind::UseDatabase => {
                 self.end_step();
+                self.growth_in_renewal = self.growth.written_bytes();
                 self.stored_cluster = Arc::clone(&self.planner.end.cluster);
                 (self.stale_since, self.is_postponed) = (self.next_stale_since, false);
                 if core::mem::replace(&mut self.phase, Active) == Resuming {

@@ -20,7 +20,9 @@
 mod choice;
 mod compat;
 mod files;
+mod growth;
 mod job;
+mod login;
 mod machine;
 mod overlap;
 mod planner;
@@ -35,6 +37,8 @@ pub use compat::{CatchUp, EtcdLog, catch_up};
 pub use files::{EtcdFile, EtcdOp, EtcdRecord, RollbackOptions};
 #[doc(hidden)]
 pub use job::{JobOutcome, RollbackEvent, RollbackJob, WriteLimits};
+#[doc(hidden)]
+pub use login::{before_voiding, issues_token};
 #[doc(hidden)]
 pub use machine::Rollback;
 #[doc(hidden)]

@@ -1,8 +1,8 @@
 //! Turns a node's writes and checkpoints into operations on etcd's files.
 
 use super::files::{EtcdFile, EtcdOp, EtcdRecord, RollbackOptions};
+use super::login::{for_etcd, issues_token};
 use super::renewal::REVOCATION_BYTES;
-use crate::auth::Request;
 use crate::command::{AlarmKind, Command};
 use crate::entry::{Entry, HardState, Payload, Write};
 use crate::limits::GROUP_BYTES;
@@ -109,8 +109,11 @@ pub struct RollbackPlanner {
     database_due: Option<Instant>,
     /// The leases that end in the log after the newest database.
     revocations: u64,
-    /// The newest entry that issues a simple token.
+    /// The newest login that was written void, and the newest of the member's own checkpoints.
     last_login: Index,
+    checkpoint: Index,
+    /// The entries after the next database, if the log is to begin anew with them.
+    carried: Option<Vec<Entry>>,
     /// The newest entry that may change the membership.
     last_change: Index,
     postponed_until: Instant,
@@ -139,6 +142,8 @@ impl RollbackPlanner {
             database_due: None,
             revocations: 0,
             last_login: Index(0),
+            checkpoint: Index(0),
+            carried: None,
             postponed_until: Instant(0),
             now: Instant(0),
         }
@@ -146,6 +151,9 @@ impl RollbackPlanner {
 
     /// Takes an [`Output::Persist`], [`Output::Store`] or [`Output::Defragment`].
     pub fn queue(&mut self, output: Output) {
+        if let Output::Store { checkpoint, .. } = &output {
+            self.checkpoint = checkpoint.index;
+        }
         self.queue.push_back(Queued::Output(output));
         self.advance();
     }
@@ -200,11 +208,6 @@ impl RollbackPlanner {
             || view.alarms != self.end.alarms
     }
 
-    /// Whether etcd's replay would issue a token.
-    pub(super) fn replays_login(&self) -> bool {
-        self.last_login > self.end.database
-    }
-
     /// Makes the next database due.
     pub(super) fn demand_database(&mut self) {
         self.database_due = Some(self.now);
@@ -215,6 +218,19 @@ impl RollbackPlanner {
         self.is_database_queued = true;
         self.queue.push_back(Queued::Database(state));
         self.advance();
+    }
+
+    /// Takes the state for the last database of a process, and the entries after it.
+    ///
+    /// Earlier releases compare both logs from the member's own checkpoint on, and refuse to start if they meet a
+    /// void login that is committed. So the log then leaves the committed entries behind.
+    pub(super) fn write_final_database(
+        &mut self,
+        state: Arc<Checkpoint>,
+        rest: Option<Vec<Entry>>,
+    ) {
+        self.carried = rest.filter(|_| self.last_login > self.checkpoint);
+        self.write_database(state);
     }
 
     /// The disk has no room for a second database. The log stays whole meanwhile.
@@ -364,8 +380,18 @@ impl RollbackPlanner {
         if *term > hard.term {
             (hard.term, hard.vote) = (*term, NodeId::NONE);
         }
-        let records = vec![EtcdRecord::State(*hard), EtcdRecord::snapshot_of(&database.state)];
+        let mut records = vec![EtcdRecord::State(*hard), EtcdRecord::snapshot_of(&database.state)];
         self.log_flight = Some(LogFlight::SnapshotRecord);
+        let is_rest = |rest: &Vec<Entry>| {
+            let (first, last) = (rest.first().map(|it| it.index), rest.last().map(|it| it.index));
+            first.is_none_or(|first| first == index.next())
+                && last.unwrap_or(*index) == self.end.last
+        };
+        if let Some(rest) = self.carried.take().filter(is_rest) {
+            records.extend(rest.iter().map(for_etcd).map(EtcdRecord::Entry));
+            records.push(EtcdRecord::State(self.end.hard));
+            return Some(vec![self.begin_log(*index, records)]);
+        }
         let ends_here = self.replaced_until.is_some_and(|until| until <= *index);
         if !database.is_received && (self.end.last > *index || ends_here) {
             return Some(vec![EtcdOp::Append(records)]);
@@ -448,12 +474,6 @@ fn is_revocation(entry: &Entry) -> bool {
     matches!(&entry.payload, Payload::Command(it) if matches!(*it.command, Command::Revoke { .. }))
 }
 
-fn issues_token(entry: &Entry) -> bool {
-    let Payload::Command(proposal) = &entry.payload else { return false };
-    let Command::Auth(request) = &*proposal.command else { return false };
-    matches!(&**request, Request::Authenticate { prefix, .. } if !prefix.is_empty())
-}
-
 fn is_change(entry: &Entry) -> bool {
     matches!(entry.payload, Payload::Change { .. })
 }
@@ -475,7 +495,7 @@ fn append_write(
     for entry in &write.entries {
         assert!(entry.index <= last.next(), "entries reach etcd's log without a gap");
         *last = entry.index;
-        records.push(EtcdRecord::Entry(entry.into()));
+        records.push(EtcdRecord::Entry(for_etcd(entry)));
     }
     hard.commit = hard.commit.max(write.hard.map_or(Index(0), |new| new.commit).min(*last));
 }

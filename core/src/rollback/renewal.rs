@@ -1,7 +1,7 @@
 //! When etcd's database is written anew.
 //!
 //! A renewal writes the whole store however little has changed, and a rollback does not need it: etcd replays its
-//! log. But compactions free nothing during that replay, so all that the log adds has to fit under the quota.
+//! log. But all that the replay adds (`growth.rs`) has to fit under the quota.
 
 use crate::limits::PAGE;
 use crate::mvcc::KvView;
@@ -15,13 +15,14 @@ const BYTES_PER_SECOND: u64 = 2 * PAGE as u64;
 const RENEWAL_OVERHEAD: u64 = 128 << 10;
 
 /// What etcd's format adds to a record.
-const RECORD_OVERHEAD: u64 = 48;
+pub(super) const RECORD_OVERHEAD: u64 = 48;
 /// etcd syncs its database for each lease that ends, also in a replay. That counts as so much log.
 pub(super) const REVOCATION_BYTES: u64 = 8 * PAGE as u64;
 
-/// The room under the quota, over what the log may add. etcd's pages may be half empty, and writes go on during a
-/// renewal.
-const ROOM_FACTOR: u64 = 3;
+/// One part in so many of the room under the quota is left for writes that come faster than before.
+const SPARE_FRACTION: u64 = 8;
+/// However fast they come, one part in so many of the room may be added before the next renewal begins.
+const ROOM_FRACTION_MIN: u64 = 3;
 /// However full the store is, one part in so many of the quota may be added. That bounds the wear.
 const GROWTH_FRACTION_MIN: u64 = 64;
 
@@ -43,23 +44,33 @@ impl PageOverhead {
     }
 }
 
-/// For how long a database may lack a write before the next one begins, given the lengths of both. A replay gives
-/// the tokens in the log a new life, so the next one has to be in place before their `token_ttl` is over.
-pub(super) fn age_max(old_bytes: u64, next_bytes: u64, token_ttl: Option<Duration>) -> Duration {
+/// For how long a database may lack a write before the next one begins, given the lengths of both.
+pub(super) fn age_max(old_bytes: u64, next_bytes: u64) -> Duration {
     let cost = next_bytes + RENEWAL_OVERHEAD;
     // The operator of a store that has shrunk waits for the disk space.
     if cost <= old_bytes / 4 {
         AGE_MIN
     } else {
-        Duration::from_secs(cost / BYTES_PER_SECOND)
-            .min(token_ttl.map_or(AGE_MAX, |ttl| (ttl / 4 * 3).clamp(AGE_MIN, AGE_MAX)))
+        Duration::from_secs(cost / BYTES_PER_SECOND).min(AGE_MAX)
     }
 }
 
+/// By how much a replay may grow the old database before the next one begins. It stays in place until that is
+/// written, and `meanwhile` is what was added during the last renewal.
+pub(super) fn growth_max(quota: u64, old_bytes: u64, meanwhile: u64) -> u64 {
+    let room = quota.saturating_sub(old_bytes);
+    let allowed = (room - room / SPARE_FRACTION).saturating_sub(2 * meanwhile);
+    allowed.max(room / ROOM_FRACTION_MIN).max(quota / GROWTH_FRACTION_MIN)
+}
+
 /// Whether a replay that adds these bytes takes the old database too near the quota, and the next one would help.
-pub(super) fn endangers_quota(quota: u64, old_bytes: u64, next_bytes: u64, added: u64) -> bool {
-    let allowed = (quota.saturating_sub(old_bytes) / ROOM_FACTOR).max(quota / GROWTH_FRACTION_MIN);
-    let has_shrunk = next_bytes + allowed <= old_bytes && old_bytes + added * ROOM_FACTOR >= quota;
+pub(super) fn endangers_quota(
+    quota: u64,
+    (old_bytes, next_bytes): (u64, u64),
+    added: u64,
+    allowed: u64,
+) -> bool {
+    let has_shrunk = next_bytes + allowed <= old_bytes && old_bytes + added >= quota;
     next_bytes < quota && (added >= allowed || has_shrunk)
 }
 
@@ -79,39 +90,25 @@ mod tests {
     fn age_costs_about_700_mb_or_one_database_a_day_unless_the_store_has_shrunk() {
         for (old, next, seconds) in [(0, 0, 16), (20, 20, 2457), (2000, 2000, 86_400), (100, 20, 5)]
         {
-            assert_eq!(
-                age_max(old * MB, next * MB, None).as_secs(),
-                seconds,
-                "from {old} to {next} MB"
-            );
+            assert_eq!(age_max(old * MB, next * MB).as_secs(), seconds, "from {old} to {next} MB");
         }
     }
 
     #[test]
-    fn a_login_leaves_the_log_before_its_token_can_expire() {
-        for (ttl, seconds) in [(1, 5), (300, 225), (1 << 40, 2457)] {
-            assert_eq!(
-                age_max(20 * MB, 20 * MB, Some(Duration::from_secs(ttl))).as_secs(),
-                seconds
-            );
-        }
-    }
-
-    #[test]
-    fn the_log_may_add_a_third_of_the_room_under_the_quota() {
-        for (case, old, next, added, is_due) in [
-            ("much room", 100, 100, 299, false),
-            ("a third of it", 100, 100, 300, true),
-            ("little room", 910, 910, 30, true),
-            ("nearly none, and little to add", 999, 999, 2, false),
-            ("no database fits", 1100, 1100, 500, false),
-            ("one fits after a compaction", 1100, 900, 0, true),
+    fn a_replay_may_add_most_of_the_room_under_the_quota() {
+        for (case, old, next, added, meanwhile, is_due) in [
+            ("much room", 200, 200, 699, 0, false),
+            ("seven eighths of it", 200, 200, 700, 0, true),
+            ("writes during the last renewal", 200, 200, 500, 100, true),
+            ("more of them than fit", 100, 100, 299, 900, false),
+            ("little room", 920, 920, 70, 0, true),
+            ("nearly none, and little to add", 999, 999, 2, 0, false),
+            ("no database fits", 1100, 1100, 500, 0, false),
+            ("one fits after a compaction", 1100, 900, 0, 0, true),
         ] {
-            assert_eq!(
-                endangers_quota(1000 * MB, old * MB, next * MB, added * MB),
-                is_due,
-                "{case}"
-            );
+            let allowed = growth_max(1000 * MB, old * MB, meanwhile * MB);
+            let found = endangers_quota(1000 * MB, (old * MB, next * MB), added * MB, allowed);
+            assert_eq!(found, is_due, "{case}");
         }
     }
 }

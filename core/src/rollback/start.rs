@@ -1,6 +1,7 @@
 //! How etcd's files are first written.
 
 use super::files::{EtcdFile, EtcdOp, EtcdRecord};
+use super::login::for_etcd;
 use super::planner::EtcdFilesEnd;
 use crate::entry::{Entry, HardState};
 use crate::storage::state::Checkpoint;
@@ -25,7 +26,7 @@ pub fn opening(
         records.push(EtcdRecord::snapshot_of(&state));
         files.push(EtcdFile::Snap { term, index });
     }
-    records.extend(entries.iter().map(|entry| EtcdRecord::Entry(entry.into())));
+    records.extend(entries.iter().map(for_etcd).map(EtcdRecord::Entry));
     let last = entries.last().map_or(index, |entry| entry.index);
     // A checkpoint may be ahead of the log that it was taken beside.
     let hard = if term > hard.term { HardState { term, vote: NodeId::NONE, ..hard } } else { hard };

@@ -1,6 +1,7 @@
 //! The plans of the way back, step by step.
 
 use super::*;
+use crate::auth::Request;
 use crate::command::{AlarmKind, Command};
 use crate::entry::{Entry, EntryKind, HardState, Payload, Proposal, RawEntry, Write};
 use crate::members::Cluster;
@@ -47,6 +48,9 @@ fn planner(options: RollbackOptions) -> RollbackPlanner {
 /// Carries out all plans. Returns them, and what they make durable and release, in words.
 fn run(planner: &mut RollbackPlanner) -> Vec<String> {
     let record = |record: &EtcdRecord| match record {
+        EtcdRecord::Entry(entry) if before_voiding(entry).is_some() => {
+            format!("v{}", entry.index.0)
+        }
         EtcdRecord::Entry(entry) => format!("e{}", entry.index.0),
         EtcdRecord::State(hard) => format!("t{}c{}", hard.term.0, hard.commit.0),
         EtcdRecord::Snapshot { index, .. } => format!("s{}", index.0),
@@ -177,6 +181,43 @@ fn later_databases_need_no_new_file_and_may_keep_the_old_ones() {
         let steps = run(&mut planner);
         assert_eq!(steps[1], record);
         assert!(!steps.iter().any(|step| step.starts_with("remove log")), "{steps:?}");
+    }
+}
+
+/// A login with this prefix of a simple token.
+fn login(index: u64, prefix: &str) -> Entry {
+    let request = Request::Authenticate { user: "ann".into(), prefix: prefix.into() };
+    let command = Arc::new(Command::Auth(Box::new(request)));
+    let login = Proposal { bytes: "login".into(), ticket: Ticket(1), command, by: None };
+    Entry { term: Term(1), index: Index(index), payload: Payload::Command(login) }
+}
+
+#[test]
+fn a_login_with_a_simple_token_is_void_and_still_the_same_entry() {
+    let entries = [login(1, "secret"), login(2, "")];
+    let (ops, _) = opening(state(0, 0, 0), HardState::default(), &entries);
+    let EtcdOp::BeginLog(_, records) = &ops[1] else { unreachable!("the log comes second") };
+    let [_, EtcdRecord::Entry(void), EtcdRecord::Entry(jwt), _] = &records[..] else {
+        unreachable!("{records:?}")
+    };
+    let own = RawEntry::from(&entries[0]);
+    assert_eq!((before_voiding(void), jwt), (Some(own.clone()), &RawEntry::from(&entries[1])));
+    assert!(super::login::is_same_entry(&own, void) && super::login::is_same_entry(void, &own));
+    assert!(!super::login::is_same_entry(&RawEntry { term: Term(2), ..own }, void));
+}
+
+#[test]
+fn a_clean_stop_leaves_no_committed_void_login_after_the_own_checkpoint() {
+    for (checkpoint, expected) in [(1, "begin log 1-2: t1c2 s2 v3 t1c2"), (3, "append t1c2 s2")] {
+        let mut planner = planner(RollbackOptions::default());
+        planner.queue(write(1, 1, 1, 1..=1));
+        let entries = std::vec![login(2, "one"), login(3, "other")];
+        let logins = Write { entries: entries.clone(), ..Write::default() };
+        planner.queue(Output::Persist { mark: Mark(2), write: logins });
+        planner.queue(Output::Store { mark: Mark(1), checkpoint: state(checkpoint, 1, 0) });
+        assert_eq!(run(&mut planner)[0], "append t1c0 e1 v2 v3 t1c1");
+        planner.write_final_database(state(2, 1, 0), Some(entries[1..].to_vec()));
+        assert_eq!(run(&mut planner)[1], expected);
     }
 }
 

@@ -52,6 +52,7 @@ pub fn detect(mutant: Mutation, seeds: impl IntoIterator<Item = u64>) -> Detecti
         Mutation::FoundsWithoutAnswers
         | Mutation::ReceivedUnsynced
         | Mutation::EtcdLogTooShort
+        | Mutation::EtcdLogKeepsLogins
         | Mutation::BarsBeforeDurable
         | Mutation::AcksWhileResuming
         | Mutation::ResumesWithoutLog

@@ -380,7 +380,9 @@ impl World {
         if !etcds.has_database() {
             return;
         }
-        if let Err(violation) = takeover::check(&machine.name(), &etcds.contents()) {
+        let (name, files) = (machine.name(), etcds.contents());
+        let checked = takeover::check(&name, &files);
+        if let Err(violation) = checked.and_then(|()| takeover::check_tokens(&name, &files)) {
             self.context.record_violation(violation);
         }
         if machine.with_random(|random| random.happens(300)) {

@@ -4,11 +4,12 @@
 
 use super::Violation;
 use bytes::Bytes;
-use keel_core::rollback::EtcdFile;
+use keel_core::rollback::{EtcdFile, issues_token};
 use keel_core::{Index, RawEntry};
 use keel_wire::files::bbolt::Backend;
 use keel_wire::files::names::file_name;
 use keel_wire::files::wal::{Wal, WalRecord, parse_name};
+use keel_wire::messages::convert::decode_entry;
 use std::collections::BTreeMap;
 use std::error::Error;
 
@@ -20,6 +21,19 @@ use std::error::Error;
 pub fn check(name: &str, files: &BTreeMap<EtcdFile, Bytes>) -> Result<(), Violation> {
     start(files)
         .map_err(|why| Violation::new("way-back", format!("etcd does not start on {name}: {why}")))
+}
+
+/// Checks that etcd's replay would issue no token, which may have expired by then.
+pub(crate) fn check_tokens(name: &str, files: &BTreeMap<EtcdFile, Bytes>) -> Result<(), Violation> {
+    let wal = Wal::read(files.iter().map(|(file, bytes)| (file_name(*file), bytes.clone())));
+    let mut records = wal.iter().flat_map(|wal| &wal.records);
+    let login = records.find_map(|(.., record)| match record {
+        WalRecord::Entry(entry) => decode_entry(entry.clone()).ok().filter(issues_token),
+        _ => None,
+    });
+    let Some(login) = login else { return Ok(()) };
+    let what = format!("etcd would issue the token of entry {} again on {name}", login.index.0);
+    Err(Violation::new("way-back", what))
 }
 
 /// Checks that a member in rollback mode has stopped with every applied entry in etcd's database.

@@ -63,8 +63,7 @@ impl StoredRollback {
             let text = "--compact-at-quota keeps more history than fits etcd's quota: compact before a rollback, or give etcd a larger one";
             logger.warn(text, &[]);
         }
-        let rollback =
-            rollback.with_quota(config.node.quota_bytes).with_token_ttl(config.authentication.ttl);
+        let rollback = rollback.with_quota(config.node.quota_bytes);
         Ok(Some(RollbackRunner::new(rollback, writer, logger)))
     }
 }

@@ -2,7 +2,9 @@
 
 use super::scan::{RecordPlace, ScanEnd, log_files, scan};
 use super::{Snapshot, Wal, WalDamage, WalRecord, WalTail, frame, parse_name};
+use crate::messages::convert::decode_entry;
 use bytes::{Bytes, BytesMut};
+use keel_core::rollback::{before_voiding, issues_token};
 use keel_core::{HardState, Index, NodeId, RawEntry, Term};
 
 /// The most entries in a run, which a reader may have to skip.
@@ -163,7 +165,8 @@ impl WalStream {
         (run.first <= index).then_some(run.term)
     }
 
-    /// The entries after an index, up to the first one that is missing.
+    /// The entries after an index, up to the first one that is missing. A login that rollback mode has made void is
+    /// whole again.
     pub fn entries_after(&self, mut last: Index) -> impl Iterator<Item = RawEntry> {
         let runs = &self.runs[self.runs.partition_point(|run| run.last <= last)..];
         let entries = runs.iter().flat_map(|run| self.entries_of(run));
@@ -180,18 +183,25 @@ impl WalStream {
                 (record, crc, at) = frame::read(&self.files[file].1, at, crc)
                     .expect("a locked file does not change");
                 if let WalRecord::Entry(entry) = record {
-                    return entry;
+                    return before_voiding(&entry).filter(is_login).unwrap_or(entry);
                 }
             }
         })
     }
 }
 
+fn is_login(entry: &RawEntry) -> bool {
+    decode_entry(entry.clone()).is_ok_and(|entry| issues_token(&entry))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::files::wal::{WalWriter, name};
+    use crate::messages::pb::etcdserverpb as pb;
     use keel_core::entry::EntryKind;
+    use keel_core::rollback::{EtcdOp, EtcdRecord, opening};
+    use prost::Message;
 
     /// Reads a log of 100 entries in writes of `batch`, after sectors of it were zeroed.
     fn with_holes(batch: u64, sectors: &[usize]) -> WalStream {
@@ -224,6 +234,42 @@ mod tests {
             assert!(log.is_end_intact() && log.base() > Index(50), "{first}");
             assert!(log.entries_after(Index(0)).count() < 50, "no reader passes a gap");
         }
+    }
+
+    #[test]
+    fn a_void_login_is_nobodys_and_is_read_whole_but_a_value_is_left_alone() {
+        let raw = |index, bytes: Vec<u8>| RawEntry {
+            term: Term(1),
+            index: Index(index),
+            kind: EntryKind::Normal,
+            bytes: bytes.into(),
+        };
+        let login = |id, name: &str, simple_token: &str| pb::InternalRaftRequest {
+            header: Some(pb::RequestHeader { id, ..Default::default() }),
+            authenticate: Some(pb::InternalAuthenticateRequest {
+                name: name.into(),
+                simple_token: simple_token.into(),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let whole = raw(1, login(7, "ann", "secret").encode_to_vec());
+        let state = keel_core::node::still(NodeId(1), 7, Default::default());
+        let entries = [decode_entry(whole.clone()).unwrap()];
+        let (ops, _) = opening(state, HardState::default(), &entries);
+        let EtcdOp::BeginLog(_, records) = &ops[1] else { panic!("the log comes second") };
+        let EtcdRecord::Entry(void) = &records[1] else { panic!("{records:?}") };
+        assert_eq!(pb::InternalRaftRequest::decode(void.bytes.clone()), Ok(login(0, "", "")));
+
+        let put = pb::PutRequest { value: void.bytes.clone(), ..Default::default() };
+        let put = pb::InternalRaftRequest { put: Some(put), ..Default::default() };
+        let put = raw(2, put.encode_to_vec());
+        assert!(before_voiding(&put).is_some(), "it ends like a void login");
+        let mut writer = WalWriter::new(7, NodeId(1));
+        writer.entry(void);
+        writer.entry(&put);
+        let log = WalStream::read([(name(0, 0), writer.take().1)]);
+        assert_eq!(Vec::from_iter(log.entries_after(Index(0))), [whole, put]);
     }
 
     #[test]
