@@ -30,6 +30,7 @@ mod replay;
 mod restored_dir;
 mod rollback;
 mod shadow;
+mod sizes;
 mod snapshot;
 mod spans;
 mod start_scripts;

@@ -4,16 +4,15 @@
 use crate::beside::Beside;
 use crate::snapshot::hash;
 use crate::takeover::small;
+use crate::users::{self, log_in};
 use crate::workload::Random;
 use crate::{minor_version, start, switch, with_each_release, with_peers, with_release};
-use keel_testing::calls::{ask, call, put, put_request, sized_put_request, status, txn_request};
+use keel_testing::calls::{call, put, put_request};
 use keel_testing::cluster::{Cluster, mix_runtimes};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::history::History;
 use keel_testing::releases::RELEASES;
 use keel_testing::server::Server;
-use keel_testing::tool::Tool;
-use keel_testing::wait::until;
 use keel_testing::{assert_contains, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::path::Path;
@@ -79,41 +78,6 @@ async fn switch_by_kills(
         mix_runtimes([&mut member.launch].into_iter().filter(|_| becomes_ours));
         member.revive().await;
         assert_contains(&member.page("/version"), &format!("\"etcdcluster\":\"{release}.0\""));
-    }
-}
-
-/// `KEEL_ROLLBACKS` asks for more than one seed for each release.
-#[test]
-fn etcd_takes_writes_under_the_same_quota_after_any_load_and_a_kill() {
-    const QUOTA: u64 = 16 << 20;
-    let seeds = std::env::var("KEEL_ROLLBACKS").map_or(1, |it| it.parse().expect("it is a number"));
-    for (seed, version) in (1..).zip(RELEASES.repeat(seeds)) {
-        with_release(version, async |etcd| {
-            let (dir, mut random) = (temp_dir(), Random::new(seed));
-            let size = [500, 1400, 3500, 30_000][random.below(4) as usize];
-            let (percent, batch) = (30 + random.below(25), (QUOTA / 200 / size).min(100));
-            let keys = QUOTA * percent / 100 / size;
-            let quota = format!("--quota-backend-bytes={QUOTA}");
-            let mut member = start("member", &etcd.etcd, dir.path(), &[&quota]).await;
-            member.stop();
-            replace(&mut member, &ours(), &[&quota]).await;
-            for turn in 0..keys * (20 + random.below(20)) / 10 / batch {
-                let key = |nth: u64| ((turn * batch + nth) * 7919 % keys).to_string();
-                let puts = (0..batch).map(|nth| sized_put_request(&key(nth), size as usize));
-                let written = ask(member.endpoint(), &txn_request(puts.collect())).await;
-                if turn % 5 == 4 {
-                    let revision = written.header.unwrap_or_default().revision;
-                    ask(member.endpoint(), &pb::CompactionRequest { revision, physical: true })
-                        .await;
-                }
-            }
-            replace(&mut member, &etcd.etcd, &[&quota]).await;
-            let used = status(member.endpoint()).await.db_size.cast_unsigned() * 100 / QUOTA;
-            println!(
-                "seed {seed}: values of {size} bytes fill {percent}%, and etcd {version} {used}%"
-            );
-            write(&member, 10).await;
-        });
     }
 }
 
@@ -249,40 +213,22 @@ fn damage_etcds_log(member: &Server) {
 }
 
 #[test]
-fn a_token_that_has_expired_stays_so_after_a_kill_and_a_rollback() {
-    const FLAGS: [&str; 2] = ["--auth-token-ttl=8", "--bcrypt-cost=4"];
-    with_peers(async |etcd| {
-        let dir = temp_dir();
-        let mut member = start("default", &etcd.etcd, dir.path(), &FLAGS).await;
-        // For its age alone, a database of this size is renewed only after ten minutes.
-        for nth in 0..5 {
-            ask(member.endpoint(), &sized_put_request(&nth.to_string(), 1 << 20)).await;
+fn no_token_outlives_a_kill_and_either_program_goes_on_from_the_logins() {
+    with_each_release(async |etcd, release| {
+        let (dir, flags) = (temp_dir(), ["--bcrypt-cost=4", "--unsafe-no-fsync"]);
+        let open = format!("--way-back={release}");
+        let mut member = start("member", &ours(), dir.path(), &[flags[0], &open]).await;
+        users::begin(member.endpoint()).await;
+        for next in [ours(), etcd.etcd.clone(), ours()] {
+            let token = log_in(member.endpoint(), "ann", "ann's").await;
+            users::put(member.endpoint(), &token, "key").await.expect("the token is valid");
+            replace(&mut member, &next, &flags).await;
+            // The member has applied the old login once it has applied a new one.
+            log_in(member.endpoint(), "ann", "ann's").await;
+            let refusal = users::put(member.endpoint(), &token, "key").await;
+            assert_contains(&format!("{refusal:?}"), "invalid auth token");
+            let (secret, _) = token.split_once('.').expect("it is a simple token");
+            assert!(!member.log().contains(secret), "{}", member.log());
         }
-        for command in ["user add root:secret", "user grant-role root root", "auth enable"] {
-            member.ctl().ok(command);
-        }
-        replace(&mut member, &ours(), &FLAGS).await;
-        let mut token = String::new();
-        // The first renewal is that after a start.
-        for _ in 0..2 {
-            let database = || {
-                std::fs::metadata(member.data_dir().join("member/snap/db"))
-                    .and_then(|it| it.modified())
-                    .ok()
-            };
-            let (before, login) = (
-                database(),
-                pb::AuthenticateRequest { name: "root".into(), password: "secret".into() },
-            );
-            token = ask(member.endpoint(), &login).await.token;
-            until("the database is renewed", async || (database() != before).then_some(())).await;
-        }
-        replace(&mut member, &etcd.etcd, &FLAGS).await;
-        let (header, url) =
-            (format!("Authorization: {token}"), format!("{}/v3/kv/range", member.endpoint()));
-        assert_contains(
-            &Tool::new("curl").ok(&["-s", "-H", &header, "-d", r#"{"key":"YQ=="}"#, &url]),
-            "invalid auth token",
-        );
     });
 }

@@ -18,6 +18,7 @@ const KEYS: u64 = 400;
 const LEASES: u64 = 20;
 
 /// xorshift: the same numbers on every machine.
+#[derive(Debug)]
 pub(crate) struct Random(u64);
 
 impl Random {
