@@ -29,6 +29,11 @@ pub const SMALL_REQUEST_KEYS: u64 = 128;
 /// History records visited by one step of a compaction.
 pub const COMPACT_MAX: usize = 256;
 
+/// The most versions, leases, chunks or watches that a step of any machine goes through, besides those of the entries
+/// that it applies: a few milliseconds. The simulator checks this.
+#[doc(hidden)]
+pub const STEP_WORK_MAX: u64 = 4096;
+
 /// Leases whose timers one step starts, or moves in their order.
 pub(crate) const LEASE_STEP_MAX: usize = 512;
 

@@ -358,6 +358,10 @@ mutants! {
     LeavesBeforeSuccessor: "A voter that restarts during a move is removed before a new host has its place.",
     MoveNeedsNewestLog: "A moved member that has missed a write cannot complete a quorum.",
 
+    // Long steps.
+    CompactionStallsHub: "A hub goes through all its watches after a compaction without a pause.",
+    SearchesAtOnce: "A checkpoint looks for its changes among all chunks in one step.",
+
     // The archive's format.
     CompressesBesideOlderMember: "The archive is compressed although a member cannot read that.",
 

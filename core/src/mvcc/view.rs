@@ -201,9 +201,9 @@ impl KvView {
         self.0.history.first_chunk_from(number)
     }
 
-    /// The sizes of the [chunks](KvView::chunks_from) from this number on, which are not read.
-    pub(crate) fn chunk_lens_from(&self, number: u64) -> impl Iterator<Item = usize> {
-        self.0.history.records_from(number).map(|(_, records)| records.encoded_len())
+    /// The numbers and sizes of the [chunks](KvView::chunks_from) from this number on, which are not read.
+    pub(crate) fn chunk_lens_from(&self, number: u64) -> impl Iterator<Item = (u64, usize)> {
+        self.0.history.records_from(number).map(|(number, it)| (number, it.encoded_len()))
     }
 
     /// The number and the version of the first chunk from this number on, which is not read.

@@ -30,6 +30,7 @@ use super::state::{Checkpoint, ReceivedChunk, Reception, Receptions, ScrubRead, 
 use super::wal::LogPlanner;
 use crate::command::{Command, Refusal};
 use crate::entry::Write;
+use crate::limits::STEP_WORK_MAX;
 use crate::mvcc::{Chunk, DamagedChunk};
 use crate::types::{Index, Instant, Mark, Term};
 use alloc::collections::VecDeque;
@@ -41,6 +42,9 @@ use space::SpaceLedger;
 #[deprecated(note = "renamed to `FileOptions`")]
 #[doc(hidden)]
 pub type Options = FileOptions;
+
+/// The most chunks in one report of a checkpoint. The driver maps each of them.
+const REPORTED_MAX: usize = STEP_WORK_MAX as usize / 2;
 
 /// Disk operations to execute in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,7 +63,7 @@ pub struct Done {
     /// Every write up to this mark is durable.
     pub persisted: Option<Mark>,
     /// All checkpoints up to this mark are durable, and these chunks are stored in files. The same
-    /// mark is reported again when chunks were moved to another file.
+    /// mark is reported again for further chunks, and when chunks were moved to another file.
     pub stored: Option<(Mark, Vec<Placed>)>,
 }
 
@@ -71,6 +75,8 @@ enum BulkJob {
     Reception,
     Remove,
     RemoveSpare,
+    /// No operation: its end reports more chunks of the last checkpoint.
+    Report,
 }
 
 /// The planner. After a recovery, the first operations must be executed before the node starts:
@@ -80,6 +86,10 @@ pub struct Planner {
     log: LogPlanner,
     files: StateFiles,
     receptions: Receptions,
+    /// The last durable checkpoint, if some of its chunks were not reported yet.
+    unreported: Option<(Mark, VecDeque<Placed>)>,
+    /// The chunks in all reports so far.
+    reported: u64,
     /// Files that are no longer needed.
     removals: VecDeque<File>,
     /// Log segments that are no longer needed since a newer one is durable.
@@ -109,6 +119,8 @@ impl Planner {
             log,
             files,
             receptions: Receptions::default(),
+            unreported: None,
+            reported: 0,
             removals,
             obsolete_segments: spent,
             next_id: 1,
@@ -353,6 +365,9 @@ impl Planner {
         {
             return Some((BulkJob::Spare, ops));
         }
+        if self.unreported.is_some() {
+            return Some((BulkJob::Report, Vec::new()));
+        }
         if let Some(file) = self.removals.pop_front() {
             return Some(remove(file));
         }
@@ -387,6 +402,7 @@ impl Planner {
             BulkJob::Remove => self.expire_space(),
             BulkJob::RemoveSpare => self.log.spare_gone(),
             BulkJob::State => return self.state_done(),
+            BulkJob::Report => return self.report(),
         }
         Done::default()
     }
@@ -405,6 +421,22 @@ impl Planner {
             self.shed();
             self.expire_space();
         }
-        Done { persisted: None, stored: Some((finished.mark, finished.placed)) }
+        self.unreported = Some((finished.mark, finished.placed.into()));
+        self.report()
+    }
+
+    fn report(&mut self) -> Done {
+        let (mark, mut rest) = self.unreported.take().expect("a checkpoint has ended");
+        let placed = Vec::from_iter(rest.drain(..rest.len().min(REPORTED_MAX)));
+        self.reported += placed.len() as u64;
+        self.unreported = (!rest.is_empty()).then_some((mark, rest));
+        Done { persisted: None, stored: Some((mark, placed)) }
+    }
+
+    /// The chunks that steps have gone through or reported. The simulator checks that no call adds more than a bound.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn work(&self) -> u64 {
+        self.files.visits() + self.reported
     }
 }

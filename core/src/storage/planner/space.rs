@@ -319,7 +319,9 @@ impl Planner {
                 self.removals.retain(|file| allocations(&ops).all(|(new, _)| new != *file));
                 return ended.is_some();
             }
-            BulkJob::Remove | BulkJob::RemoveSpare => unreachable!("a removal allocates nothing"),
+            BulkJob::Remove | BulkJob::RemoveSpare | BulkJob::Report => {
+                unreachable!("it allocates nothing")
+            }
         }
         false
     }

@@ -9,15 +9,15 @@ mod rewrites;
 mod space;
 
 use super::Checkpoint;
-use super::frame::{Frame, FrameKind};
+use super::frame::{FRAME_BYTES, Frame, FrameKind};
 use super::held::HeldFiles;
 use super::image::{CheckpointImage, Chunks, LeaseEncoder};
 use super::manifest::{LISTED_BYTES, LISTED_MAX, MANIFEST_BYTES, Manifest, encode_list};
 use super::retention::RetainedCheckpoints;
 use super::scrub::{Scrub, ScrubRead};
-use super::search::{ChunkSearch, removals_in_damaged_files};
+use super::search::{CHUNKS_PER_STEP, ChunkSearch, RemovalSearch};
 use super::usage::SpaceUsage;
-use crate::limits::{PAGE, SECTOR};
+use crate::limits::{PAGE, SECTOR, STEP_WORK_MAX};
 use crate::mvcc::{Chunk, DamagedChunk};
 use crate::storage::disk::{Damage, DiskOp, File};
 use crate::storage::planner::layout::{FileOptions, Placed};
@@ -34,6 +34,9 @@ use space::StateRoom;
 /// The most pieces of a large frame in one plan. With a turn of the event loop for each piece, the state
 /// files would fall behind a log of large values.
 const PIECES_MAX: u64 = 16;
+
+/// The visits to chunks after which a step begins nothing more. What it has begun adds at most as many.
+const STEP_VISITS: u64 = STEP_WORK_MAX / 2;
 
 /// The file that is being appended to.
 #[derive(Debug)]
@@ -79,6 +82,9 @@ impl StagedCheckpoint {
 #[derive(Debug)]
 struct FileJob {
     source_checkpoint: StagedCheckpoint,
+    /// The first of the chunks after all in the files that `unwritten` does not include yet.
+    unmeasured: Option<u64>,
+    lost_removals: RemovalSearch,
     search: ChunkSearch,
     /// Frames that were found and not encoded yet.
     todo: VecDeque<Frame>,
@@ -92,6 +98,26 @@ struct FileJob {
     unwritten: u64,
     /// The bytes that it has appended.
     appended: u64,
+}
+
+impl FileJob {
+    /// Whether the search for chunks may begin.
+    fn is_prepared(&self) -> bool {
+        self.unmeasured.is_none() && self.lost_removals.is_complete()
+    }
+
+    /// Runs a step of what precedes that search.
+    fn prepare(&mut self, usage: &mut SpaceUsage) {
+        let Some(first) = self.unmeasured else {
+            return self.lost_removals.search_step(usage, &mut self.todo);
+        };
+        let mut lens = self.source_checkpoint.chunks.lens_from(first);
+        for (_, len) in lens.by_ref().take(CHUNKS_PER_STEP) {
+            self.unwritten += (FRAME_BYTES + len) as u64;
+            usage.visits += 1;
+        }
+        self.unmeasured = lens.next().map(|(number, _)| number);
+    }
 }
 
 /// The kind of the plan in flight.
@@ -266,6 +292,11 @@ impl StateFiles {
         Some(Damage { file: File::State(number), at, why: "a bad frame" })
     }
 
+    /// The chunks that steps have gone through so far.
+    pub(crate) fn visits(&self) -> u64 {
+        self.usage.visits
+    }
+
     /// The operations of the next bounded step.
     pub(crate) fn poll(&mut self) -> Option<Vec<DiskOp>> {
         assert!(self.flight.is_none(), "the bulk lane has one plan in flight");
@@ -297,6 +328,7 @@ impl StateFiles {
         for (lineage, mut other) in self.received.extract_if(.., |(it, _)| *it <= self.lineage) {
             if lineage == self.lineage {
                 swap(&mut self.usage, &mut other.usage);
+                self.usage.visits = other.usage.visits;
                 (self.open, self.dirty) = (other.open, other.dirty);
                 if mutant!(ReceivedUnsynced) {
                     self.dirty.clear();
@@ -310,21 +342,23 @@ impl StateFiles {
 
     fn start_job(&mut self, of: StagedCheckpoint, search: ChunkSearch) {
         self.open.take_if(|open| self.usage.is_damaged(open.number));
-        let (todo, placed) = (removals_in_damaged_files(&self.usage), Vec::new());
         self.job = Some(FileJob {
-            unwritten: self.new_bytes(&of.chunks),
+            unwritten: 0,
+            unmeasured: Some(self.usage.chunks_end()),
+            lost_removals: RemovalSearch::in_damaged_files(&self.usage),
             source_checkpoint: of,
             replaces_lineage: matches!(search, ChunkSearch::Changes { replaced: true, .. }),
             is_rewrite: matches!(search, ChunkSearch::Rewriting { .. }),
             search,
-            todo,
-            placed,
+            todo: VecDeque::new(),
+            placed: Vec::new(),
             listed: false,
             appended: 0,
         });
     }
 
     fn append(&mut self) -> Option<Vec<DiskOp>> {
+        let visits_max = self.usage.visits + STEP_VISITS;
         loop {
             let piece = self.options.piece_bytes;
             if self.open.as_ref().is_some_and(|open| open.pending_bytes >= piece) {
@@ -334,6 +368,13 @@ impl StateFiles {
             self.damage = job.source_checkpoint.chunks.damage();
             if self.damage.is_some() {
                 return Some(self.abandon_job());
+            }
+            if self.usage.visits >= visits_max {
+                return Some(self.end_step());
+            }
+            if !job.is_prepared() {
+                job.prepare(&mut self.usage);
+                continue;
             }
             if !job.source_checkpoint.encode_leases() {
                 return Some(self.end_step());
@@ -450,7 +491,7 @@ impl StateFiles {
     /// Appends a frame to the open file, in memory. Returns where its body is.
     fn append_frame(&mut self, frame: &Frame) -> Placed {
         let open = self.open.as_mut().expect("a file is open");
-        let at = open.written + open.pending_bytes + super::frame::FRAME_BYTES as u64;
+        let at = open.written + open.pending_bytes + FRAME_BYTES as u64;
         let file = open.number;
         self.usage.add_frame(file, frame).expect("the planner's own frames make sense");
         let usage = self.usage.files.entry(file).or_default();

@@ -102,8 +102,9 @@ impl Chunks {
         kv.report_damage();
     }
 
-    /// The sizes of the chunks from this number on. Only tools list theirs, and need none: they have no disk budget.
-    pub(crate) fn lens_from(&self, number: u64) -> impl Iterator<Item = usize> {
+    /// The numbers and sizes of the chunks from this number on. Only tools list theirs, and need none: they have no
+    /// disk budget.
+    pub(crate) fn lens_from(&self, number: u64) -> impl Iterator<Item = (u64, usize)> {
         let view = if let Chunks::FromView(kv) = self { Some(kv) } else { None };
         view.into_iter().flat_map(move |kv| kv.chunk_lens_from(number))
     }

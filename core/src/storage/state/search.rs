@@ -14,14 +14,18 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// The maximum number of chunks that one step examines.
-const CHUNKS_PER_STEP: usize = 512;
+pub(super) const CHUNKS_PER_STEP: usize = 512;
 
 /// A step ends when it has found this many bytes. Their checksum is computed next, which takes about
 /// a millisecond for a few megabytes.
 const FOUND_BYTES: u64 = 1024 * 1024;
 
-/// The maximum number of removed chunks in one frame.
-const GONE_MAX: usize = 8192;
+/// The maximum number of removed chunks in one frame, which one step enters in the ledger.
+const GONE_MAX: usize = 1024;
+
+/// The removals that take as long to pass over as it takes to look up a chunk: they lie side by side.
+const REMOVALS_PER_VISIT: usize = 32;
+const REMOVALS_PER_STEP: usize = REMOVALS_PER_VISIT * CHUNKS_PER_STEP;
 
 /// The remaining search.
 #[derive(Debug)]
@@ -32,15 +36,15 @@ pub(super) enum ChunkSearch {
         next: u64,
         /// Whether the files contain the chunks of another lineage.
         replaced: bool,
-        /// Chunks in the files that the image does not contain.
+        /// Chunks in the files that the image does not contain, until they fill a frame.
         gone: Vec<u64>,
-        /// The number and the live records of each chunk that has dead ones.
-        dead: Vec<u64>,
-        /// The number and the version of each deferred chunk.
-        deferred: Vec<u64>,
+        /// The number and the live records of each chunk that has dead ones, encoded.
+        dead: Vec<u8>,
+        /// The number and the version of each deferred chunk, encoded.
+        deferred: Vec<u8>,
     },
     /// Find the live parts of a file: those of these chunks that have not moved on, and the other frames.
-    Rewriting { file: u64, chunks: VecDeque<u64> },
+    Rewriting { file: u64, chunks: VecDeque<u64>, removals: RemovalSearch },
     /// The search is complete.
     Complete,
 }
@@ -59,7 +63,8 @@ impl ChunkSearch {
 
     /// A search for the live parts of a file.
     pub(super) fn rewriting(file: u64, ledger: &SpaceUsage) -> ChunkSearch {
-        ChunkSearch::Rewriting { file, chunks: ledger.chunks_in(file).into() }
+        let removals = RemovalSearch { files: alloc::vec![file], next: 0 };
+        ChunkSearch::Rewriting { file, chunks: ledger.chunks_in(file).into(), removals }
     }
 
     pub(super) fn is_complete(&self) -> bool {
@@ -75,10 +80,12 @@ impl ChunkSearch {
         todo: &mut VecDeque<Frame>,
     ) {
         let mut found = 0;
-        for _ in 0..CHUNKS_PER_STEP {
+        for _ in 0..if mutant!(SearchesAtOnce) { usize::MAX } else { CHUNKS_PER_STEP } {
+            ledger.visits += 1;
             let Some(bytes) = self.examine_next_chunk(chunks, ledger, todo) else {
-                self.push_remaining(image, ledger, todo);
-                *self = ChunkSearch::Complete;
+                if self.push_remaining(image, ledger, todo) {
+                    *self = ChunkSearch::Complete;
+                }
                 return;
             };
             found += bytes;
@@ -102,12 +109,17 @@ impl ChunkSearch {
                 let end = chunk.map_or(u64::MAX, |(number, _)| number);
                 if let Some(number) = ledger.live_from(*next).next().filter(|it| *it < end) {
                     gone.push(number);
+                    if gone.len() == GONE_MAX {
+                        push_removed_chunks(todo, &core::mem::take(gone));
+                    }
                     *next = number + 1;
                     return Some(0);
                 }
                 let (number, version) = chunk?;
                 *next = number + 1;
-                dead.extend(chunks.dead_in(number).into_iter().flatten());
+                dead.extend(
+                    chunks.dead_in(number).into_iter().flatten().flat_map(u64::to_le_bytes),
+                );
                 let stored = ledger.chunk_position(number);
                 let stored = stored.filter(|it| !*replaced && !ledger.is_damaged(it.file));
                 match stored {
@@ -117,13 +129,13 @@ impl ChunkSearch {
                         if matches!(chunks, Chunks::FromView(_))
                             && version & !it.live_version == 0 =>
                     {
-                        deferred.extend([number, version]);
+                        deferred.extend([number, version].into_iter().flat_map(u64::to_le_bytes));
                         return Some(count_thinned(number, version, chunks, ledger));
                     }
                     _ => chunks.first_from(number),
                 }
             }
-            ChunkSearch::Rewriting { file, chunks: numbers } => {
+            ChunkSearch::Rewriting { file, chunks: numbers, .. } => {
                 let number = numbers.pop_front()?;
                 let place = ledger.chunk_position(number).filter(|place| place.file == *file);
                 let Some(version) = place.map(|place| place.live_version) else { return Some(0) };
@@ -139,23 +151,29 @@ impl ChunkSearch {
         Some(bytes)
     }
 
+    /// Runs a step of the search for all other parts. Returns whether that was the last one.
     fn push_remaining(
-        &self,
+        &mut self,
         image: &mut CheckpointImage,
-        ledger: &SpaceUsage,
+        ledger: &mut SpaceUsage,
         todo: &mut VecDeque<Frame>,
-    ) {
+    ) -> bool {
         match self {
             ChunkSearch::Changes { gone, dead, deferred, .. } => {
+                dead.extend_from_slice(&image.dead);
                 // A version has a bit for each record that is left, as the entries of that list have.
-                let deferred = if mutant!(DeferredRecordsLive) { &[] } else { &deferred[..] };
-                let parts = [encode_numbers(dead), image.dead.clone(), encode_numbers(deferred)];
-                image.dead = parts.concat().into();
+                if !mutant!(DeferredRecordsLive) {
+                    dead.append(deferred);
+                }
+                image.dead = core::mem::take(dead).into_boxed_slice().into();
                 push_removed_chunks(todo, gone);
                 push_singles(todo, image, ledger);
             }
-            ChunkSearch::Rewriting { file, .. } => {
-                push_removed_chunks(todo, &ledger.removals_in(*file));
+            ChunkSearch::Rewriting { file, removals, .. } => {
+                removals.search_step(ledger, todo);
+                if !removals.is_complete() {
+                    return false;
+                }
                 // From the image: the ledger's bodies may be mapped, and have no checksum.
                 let mut moved = singles(image).to_vec();
                 moved.retain(|(kind, _)| ledger.file_of_single(*kind) == Some(*file));
@@ -166,6 +184,7 @@ impl ChunkSearch {
             }
             ChunkSearch::Complete => {}
         }
+        true
     }
 }
 
@@ -174,19 +193,43 @@ fn count_thinned(number: u64, version: u64, chunks: &Chunks, ledger: &mut SpaceU
     if ledger.chunk_position(number).is_some_and(|it| it.live_version == version) {
         return 0;
     }
-    let len = chunks.lens_from(number).next().expect("only chunks of a view are deferred");
+    let (_, len) = chunks.lens_from(number).next().expect("only chunks of a view are deferred");
     ledger.thin(number, version, frame_bytes(len));
     PAGE as u64
 }
 
-/// The frames that repeat the removals which damaged files record. They must precede the chunks of a
-/// checkpoint, which may use those numbers again.
-pub(super) fn removals_in_damaged_files(ledger: &SpaceUsage) -> VecDeque<Frame> {
-    let mut frames = VecDeque::new();
-    for (file, _) in ledger.files.iter().filter(|(_, usage)| usage.is_damaged) {
-        push_removed_chunks(&mut frames, &ledger.removals_in(*file));
+/// Finds the removals that some files record, which must be repeated before those files go.
+#[derive(Debug)]
+pub(super) struct RemovalSearch {
+    /// Ascending, and none once the search is complete.
+    files: Vec<u64>,
+    /// The next chunk to examine.
+    next: u64,
+}
+
+impl RemovalSearch {
+    /// These removals must precede the chunks of a checkpoint, which may use their numbers again.
+    pub(super) fn in_damaged_files(ledger: &SpaceUsage) -> RemovalSearch {
+        let damaged = ledger.files.iter().filter(|(_, usage)| usage.is_damaged);
+        RemovalSearch { files: damaged.map(|(file, _)| *file).collect(), next: 0 }
     }
-    frames
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.files.is_empty()
+    }
+
+    pub(super) fn search_step(&mut self, ledger: &mut SpaceUsage, todo: &mut VecDeque<Frame>) {
+        let (mut found, mut examined) = (Vec::new(), 0);
+        for (number, file) in ledger.removals_from(self.next).take(REMOVALS_PER_STEP) {
+            found.extend(self.files.binary_search(&file).is_ok().then_some(number));
+            (self.next, examined) = (number.saturating_add(1), examined + 1);
+        }
+        if examined < REMOVALS_PER_STEP {
+            self.files.clear();
+        }
+        ledger.visits += (examined / REMOVALS_PER_VISIT) as u64;
+        push_removed_chunks(todo, &found);
+    }
 }
 
 fn push_removed_chunks(todo: &mut VecDeque<Frame>, numbers: &[u64]) {

@@ -9,11 +9,12 @@ use super::manifest::{LISTED_MAX, ListedFile, Manifest, decode_list, encode_list
 use super::recovery::{ManifestSlots, read_manifest, resume};
 use super::scan::{ScannedFile, ScannedFiles};
 use super::usage::SpaceUsage;
-use crate::limits::PAGE;
+use crate::entry::{HardState, Write};
+use crate::limits::{PAGE, STEP_WORK_MAX};
 use crate::mvcc::{CompactionHash, UnfinishedCompaction};
 use crate::raft::Configuration;
-use crate::storage::disk::{DiskOp, File};
-use crate::storage::planner::FileOptions;
+use crate::storage::disk::{DiskOp, File, Lane};
+use crate::storage::planner::{FileOptions, Placed, Planner, Recovery};
 use crate::types::{Index, Mark, NodeId, Term};
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -51,20 +52,76 @@ fn store(files: &mut StateFiles, mark: u64, image: CheckpointImage) {
 /// Executes all plans on files in memory.
 fn run(files: &mut StateFiles, disk: &mut BTreeMap<File, Vec<u8>>) {
     while let Some(ops) = files.poll() {
-        for op in ops {
-            match op {
-                DiskOp::Allocate { file, len } => drop(disk.insert(file, vec![0; len as usize])),
-                DiskOp::Write { file, at, bytes } => {
-                    let bytes = bytes.concat();
-                    let of = disk.get_mut(&file).expect("it was allocated");
-                    of[at as usize..at as usize + bytes.len()].copy_from_slice(&bytes);
-                }
-                DiskOp::Sync { .. } | DiskOp::Publish { .. } => {}
-                DiskOp::Remove { .. } => panic!("the planner removes"),
-            }
-        }
+        ops.into_iter().for_each(|op| execute(op, disk));
         files.done();
     }
+}
+
+fn execute(op: DiskOp, disk: &mut BTreeMap<File, Vec<u8>>) {
+    match op {
+        DiskOp::Allocate { file, len } => drop(disk.insert(file, vec![0; len as usize])),
+        DiskOp::Write { file, at, bytes } => {
+            let bytes = bytes.concat();
+            let of = disk.get_mut(&file).expect("it was allocated");
+            of[at as usize..at as usize + bytes.len()].copy_from_slice(&bytes);
+        }
+        DiskOp::Sync { .. } | DiskOp::Publish { .. } => {}
+        DiskOp::Remove { file } => drop(disk.remove(&file)),
+    }
+}
+
+/// Executes all plans, none of which may take a long step. Returns the chunks that were reported.
+fn run_in_short_steps(planner: &mut Planner, disk: &mut BTreeMap<File, Vec<u8>>) -> Vec<Placed> {
+    let mut placed = Vec::new();
+    loop {
+        let before = planner.work();
+        let Some(plan) = planner.poll(Lane::Log).or_else(|| planner.poll(Lane::Bulk)) else {
+            return placed;
+        };
+        let polled = planner.work();
+        plan.ops.into_iter().for_each(|op| execute(op, disk));
+        let reported = planner.done(plan.id).stored.unwrap_or_default().1;
+        assert!(reported.iter().all(|chunk| disk.contains_key(&chunk.file)));
+        placed.extend(reported);
+        assert!(polled - before <= STEP_WORK_MAX && planner.work() - polled <= STEP_WORK_MAX);
+    }
+}
+
+fn recovered_chunks(disk: &BTreeMap<File, Vec<u8>>) -> Vec<ImageChunk> {
+    let listed = disk.iter().map(|(file, bytes)| (*file, bytes.len() as u64));
+    let mut recovery = Recovery::new(options(), listed.collect::<Vec<_>>());
+    while let Some(file) = recovery.wants() {
+        recovery.feed(file, disk[&file].clone().into()).expect("the file is sound");
+    }
+    let (_, recovered) = recovery.finish().expect("the files are sound");
+    recovered.checkpoint.expect("one was written").chunks
+}
+
+#[test]
+fn many_chunks_are_stored_removed_and_rewritten_in_short_steps() {
+    const CHUNKS: u64 = 50_000;
+    let chunks = |is_kept: fn(&u64) -> bool| -> Vec<ImageChunk> {
+        let chunk = |number| ImageChunk { number, version: 1, bytes: Bytes::from_static(b"few") };
+        (0..CHUNKS).filter(is_kept).map(chunk).collect()
+    };
+    let options = FileOptions { state_bytes: 1 << 20, segment_bytes: 1 << 16, ..options() };
+    let (mut planner, mut disk) = (Planner::create(options), BTreeMap::new());
+    let hard = Some(HardState { term: Term(1), ..HardState::default() });
+    planner.persist(Mark(1), Write { hard, cut_from: None, entries: Vec::new() });
+    planner.store_image(Mark(1), image(1, chunks(|_| true)));
+    let placed = run_in_short_steps(&mut planner, &mut disk);
+    assert!(placed.iter().map(|chunk| chunk.number).eq(0..CHUNKS));
+
+    // Most files stay, so the removals must outlive the file that records them first.
+    let (first, last) = (placed[0].file, placed[placed.len() - 1].file);
+    let kept = chunks(|number| number % 5 < 3);
+    for round in 2..12 {
+        let tail = vec![round as u8; 100_000].into();
+        planner.store_image(Mark(round), CheckpointImage { tail, ..image(round, kept.clone()) });
+        run_in_short_steps(&mut planner, &mut disk);
+    }
+    assert!(disk.contains_key(&first) && !disk.contains_key(&last));
+    assert!(recovered_chunks(&disk) == kept);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 
 use super::frame::{Frame, FrameKind, decode_numbers};
 use super::manifest::ListedFile;
-use crate::limits::PAGE;
+use crate::limits::{PAGE, STEP_WORK_MAX};
 use crate::paged::PagedMap;
 use crate::storage::disk_budget::worth_freeing;
 use alloc::collections::BTreeMap;
@@ -16,7 +16,7 @@ use bytes::Bytes;
 const NUMBER_BYTES: u64 = 8;
 
 /// The frames of dropped files that one step forgets.
-const FORGOTTEN_MAX: usize = 4096;
+const FORGOTTEN_MAX: u64 = STEP_WORK_MAX / 2;
 
 /// The file of a live chunk. An old store may have a chunk for each key, so this is kept small.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +81,8 @@ pub(super) struct SpaceUsage {
     live: PagedMap<u64, ChunkPosition>,
     dead: PagedMap<u64, DeadChunk>,
     singles: BTreeMap<FrameKind, NewestFrame>,
+    /// The chunks that were looked up, added or removed, by which steps bound their work.
+    pub visits: u64,
 }
 
 impl SpaceUsage {
@@ -119,6 +121,7 @@ impl SpaceUsage {
     fn add_chunk(&mut self, file: u64, frame: &Frame) -> Option<()> {
         let (version, bytes) = (frame.version, u32::try_from(frame.bytes()).ok()?);
         let mut copies = 1;
+        self.visits += 1;
         if let Some(old) = self.live.get(&frame.number).copied() {
             copies += old.copies;
             self.usage(old.file).live -= u64::from(old.bytes);
@@ -147,6 +150,7 @@ impl SpaceUsage {
     }
 
     fn add_removed_chunk(&mut self, file: u64, number: u64) {
+        self.visits += 1;
         let copies = if let Some(place) = self.live.remove(&number) {
             self.usage(place.file).live -= u64::from(place.bytes);
             place.copies
@@ -201,9 +205,9 @@ impl SpaceUsage {
         self.singles.get(&kind).map(|single| single.file)
     }
 
-    /// The chunks whose removal is recorded in `file`.
-    pub(super) fn removals_in(&self, file: u64) -> Vec<u64> {
-        self.dead.iter().filter(|(_, dead)| dead.file == file).map(|(number, _)| *number).collect()
+    /// The removed chunks from this number on, ascending, each with the file that records its removal.
+    pub(super) fn removals_from(&self, number: u64) -> impl Iterator<Item = (u64, u64)> {
+        self.dead.iter_from(&number).map(|(number, dead)| (*number, dead.file))
     }
 
     pub(super) fn is_damaged(&self, file: u64) -> bool {
@@ -243,6 +247,7 @@ impl SpaceUsage {
     }
 
     fn forget_copy(&mut self, number: u64) {
+        self.visits += 1;
         if let Some(place) = self.live.get_mut(&number) {
             place.copies -= 1;
             assert!(place.copies > 0, "a live chunk's own frame counts");

@@ -1,11 +1,10 @@
 //! The state files on a disk that is short of space.
 
-use super::{Chunks, Frame, JobInFlight, StateFiles};
+use super::{Frame, JobInFlight, StateFiles};
 use crate::limits::PAGE;
 use crate::mvcc::KvView;
 use crate::storage::disk::File;
 use crate::storage::disk_budget::FILES_PER_ROOM;
-use crate::storage::state::frame::FRAME_BYTES;
 use crate::storage::wal::round_up;
 use alloc::vec::Vec;
 
@@ -67,11 +66,6 @@ impl StateFiles {
     /// The bytes that the checkpoint in progress has yet to write, at least.
     pub(crate) fn unwritten_bytes(&self) -> u64 {
         self.job.as_ref().map_or(0, |job| job.unwritten)
-    }
-
-    /// The size of the chunks that come after all in the files.
-    pub(super) fn new_bytes(&self, chunks: &Chunks) -> u64 {
-        chunks.lens_from(self.usage.chunks_end()).map(|len| (FRAME_BYTES + len) as u64).sum()
     }
 
     pub(crate) fn has_queued(&self) -> bool {
