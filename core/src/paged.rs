@@ -101,6 +101,11 @@ impl<K: Ord + Clone, V: Clone> PagedMap<K, V> {
         self.pages[page..].iter().flat_map(|page| page.entries.iter()).skip(nth)
     }
 
+    /// All entries, ascending. Each page is freed once the iterator has passed it.
+    pub(crate) fn into_entries(self) -> impl Iterator<Item = (K, V)> {
+        self.pages.into_iter().flat_map(|page| Arc::unwrap_or_clone(page.entries))
+    }
+
     /// The page that a key belongs to, and the key's place there; `None` if there is no page.
     fn find<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(usize, Result<usize, usize>)>
     where

@@ -34,6 +34,19 @@ impl Auth {
         }
     }
 
+    /// The users or roles that a request goes through, besides those that it names.
+    pub(crate) fn visited_by(&self, request: &Request) -> u64 {
+        match request {
+            Request::ListUsers
+            | Request::AddRole { .. }
+            | Request::DeleteRole { .. }
+            | Request::GrantPermission { .. }
+            | Request::RevokePermission { .. } => self.users.len() as u64,
+            Request::ListRoles => self.roles.len() as u64,
+            _ => 0,
+        }
+    }
+
     fn change(&mut self, request: &Request) -> Result<AuthReply, Denial> {
         match request {
             Request::Enable => self.enable(),
@@ -254,7 +267,7 @@ impl Auth {
     /// Completes a change that concerns these users.
     fn changed(&mut self, users: &[impl AsRef<str>]) -> AuthReply {
         self.revision += 1;
-        users.iter().for_each(|name| self.derive_rights(name.as_ref()));
+        self.derive_rights(users.iter().map(AsRef::as_ref));
         AuthReply::Done
     }
 }
@@ -281,4 +294,23 @@ fn remove_role(roles: &mut Vec<String>, role: &str) -> bool {
 fn has_valid_range(permission: &Permission) -> bool {
     let Permission { key, range_end, .. } = permission;
     !key.is_empty() && (range_end.is_empty() || key < range_end || range_end[..] == [0])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_of_a_role_combines_permissions_once_for_all_users_with_the_same_roles() {
+        let user = |roles: &[&str]| User {
+            roles: roles.iter().copied().map(String::from).collect(),
+            ..User::default()
+        };
+        let users = [("ann", user(&["a"])), ("bob", user(&["a", "b"])), ("cy", user(&["a"]))];
+        let users = users.map(|(name, user)| (name.into(), user));
+        let mut auth = Arc::new(Auth::new(None, 1, users.into(), Default::default()));
+        Auth::apply(&mut auth, &Request::AddRole { role: "a".into() }).expect("it is new");
+        let shares = |other| Arc::ptr_eq(&auth.rights["ann"], &auth.rights[other]);
+        assert_eq!(["bob", "cy"].map(shares), [false, true]);
+    }
 }

@@ -97,7 +97,7 @@ impl Auth {
         let mut auth =
             Auth { enabled, revision, users: Arc::clone(&users), roles, rights, carried };
         if !mutant!(RightsNotRestored) {
-            users.keys().for_each(|name| auth.derive_rights(name));
+            auth.derive_rights(users.keys().map(String::as_str));
         }
         auth
     }
@@ -132,11 +132,19 @@ impl Auth {
         &self.roles
     }
 
-    fn derive_rights(&mut self, name: &str) {
-        match self.users.get(name) {
-            Some(user) => self.rights.insert(name.into(), Arc::new(Rights::of(user, &self.roles))),
-            None => self.rights.remove(name),
-        };
+    /// Combines the permissions of these users anew. Users with the same roles share the result, since a role may have
+    /// thousands of holders.
+    fn derive_rights<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
+        let mut by_roles = BTreeMap::new();
+        for name in names {
+            let Some(user) = self.users.get(name) else {
+                self.rights.remove(name);
+                continue;
+            };
+            let derive = || Arc::new(Rights::of(user, &self.roles));
+            let rights = by_roles.entry(&user.roles).or_insert_with(derive);
+            self.rights.insert(name.into(), Arc::clone(rights));
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Permission checks.
 
 use super::request::{Denial, Request};
+use super::rights::{Rights, Spans};
 use super::{Auth, ROOT};
 use crate::command::{Command, Delete, Keys, Op, Put, Txn};
 use crate::lease::Lessor;
@@ -117,9 +118,7 @@ impl Auth {
         let Some(by) = self.user_to_check(by)? else { return Ok(()) };
         match what {
             Use::Renew(lease) => self.permit_lease(by, lease, leases),
-            Use::Keys(lease) => {
-                leases.keys(lease).try_for_each(|key| self.permit_read(by, &single_key(key)))
-            }
+            Use::Keys(lease) => self.permit_keys_of(by, lease, leases, |rights| &rights.read),
             Use::List => unreachable!("a list is checked in steps"),
         }
     }
@@ -180,7 +179,22 @@ impl Auth {
         if self.permit_root(by).is_ok() {
             return Ok(());
         }
-        leases.keys(lease).try_for_each(|key| self.permit_write(by, &single_key(key)))
+        self.permit_keys_of(by, lease, leases, |rights| &rights.write)
+    }
+
+    /// As in etcd, a lease without keys needs no valid identity.
+    fn permit_keys_of(
+        &self,
+        by: &Identity,
+        lease: LeaseId,
+        leases: &Lessor,
+        access: fn(&Rights) -> &Spans,
+    ) -> Result<(), Denial> {
+        if leases.count_keys(lease) == 0 {
+            return Ok(());
+        }
+        let first_from = |from: &Bytes| leases.first_key_from(lease, from);
+        self.permit_keys(by, |rights| access(rights).contains_each(first_from))
     }
 
     fn permit_request(&self, by: &Identity, request: &Request) -> Result<(), Denial> {
@@ -214,11 +228,7 @@ impl Auth {
         self.permit_keys(by, |rights| rights.write.contains_all(keys))
     }
 
-    fn permit_keys(
-        &self,
-        by: &Identity,
-        held: impl Fn(&super::Rights) -> bool,
-    ) -> Result<(), Denial> {
+    fn permit_keys(&self, by: &Identity, held: impl Fn(&Rights) -> bool) -> Result<(), Denial> {
         if by.revision == 0 {
             return Err(Denial::NoUserName);
         }

@@ -68,15 +68,33 @@ impl Spans {
             Keys::All => &[0][..],
             keys => keys.start(),
         };
-        let after = self.merged.partition_point(|(begin, _)| begin.as_ref() <= from);
-        let Some((_, end)) = after.checked_sub(1).map(|at| &self.merged[at]) else { return false };
-        let Some(end) = end else { return true };
-        let reached = match keys {
+        let Some((_, end)) = self.range_with(from) else { return false };
+        end.as_ref().is_none_or(|end| match keys {
             Keys::One(_) => true,
             Keys::Span { to, .. } => to <= end,
             Keys::From(_) | Keys::All => false,
-        };
-        reached && from < end.as_ref()
+        })
+    }
+
+    /// Whether the ranges include each key of a set, given a search for the set's first key from some key on. It looks
+    /// at one key for each range, however many the set has.
+    pub(super) fn contains_each<'a>(
+        &self,
+        first_from: impl Fn(&Bytes) -> Option<&'a Bytes>,
+    ) -> bool {
+        let mut next = first_from(&Bytes::new());
+        while let Some(key) = next {
+            let Some((_, end)) = self.range_with(key) else { return false };
+            next = end.as_ref().and_then(&first_from);
+        }
+        true
+    }
+
+    /// The merged range that includes a key.
+    fn range_with(&self, key: &[u8]) -> Option<&Span> {
+        let after = self.merged.partition_point(|(begin, _)| begin.as_ref() <= key);
+        let range = self.merged[..after].last();
+        range.filter(|(_, end)| end.as_ref().is_none_or(|end| key < end.as_ref()))
     }
 }
 
@@ -99,6 +117,8 @@ fn span(permission: &Permission) -> Span {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use alloc::collections::BTreeSet;
+    use core::cell::Cell;
     use proptest::prelude::*;
 
     fn permission((key, range_end): (&[u8], &[u8])) -> Permission {
@@ -141,15 +161,31 @@ mod tests {
         assert!(!spans.contains_all(&Keys::All));
     }
 
+    #[test]
+    fn a_set_costs_a_search_for_each_range_and_not_for_each_key() {
+        let (spans, searches) = (spans(&[(b"0", b"3"), (b"5", b"7")]), Cell::new(0));
+        let keys = (0..3000).chain(5000..7000).map(|nth| std::format!("{nth:04}").into());
+        let mut set: BTreeSet<Bytes> = keys.collect();
+        for is_permitted in [true, false] {
+            let verdict = spans.contains_each(|from| {
+                searches.set(searches.get() + 1);
+                set.range(from.clone()..).next()
+            });
+            assert_eq!((verdict, searches.take()), (is_permitted, 3));
+            set.insert("7".into());
+        }
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
-        /// For any permissions, a range is permitted if and only if each of its keys is.
+        /// For any permissions, a range or a set is permitted if and only if each of its keys is.
         #[test]
         fn a_span_is_held_where_each_key_is(
             permissions in prop::collection::vec((0_u8..8, 0_u8..10), 0..6),
             from in 0_u8..8,
             len in 1_u8..5,
+            set in prop::collection::vec(0_u8..10, 0..4),
         ) {
             let (key, end) = (|k: u8| Bytes::from(std::vec![b'a' + k]), |e: u8| match e {
                 0 => Bytes::new(),
@@ -174,6 +210,10 @@ mod tests {
             });
             let all = Keys::Span { from: key(from), to: key(from + len) };
             prop_assert_eq!(spans.contains_all(&all), each);
+
+            let set: BTreeSet<Bytes> = set.into_iter().map(key).collect();
+            let each = set.iter().all(|key| spans.contains_all(&Keys::One(key.clone())));
+            prop_assert_eq!(spans.contains_each(|from| set.range(from.clone()..).next()), each);
         }
     }
 }

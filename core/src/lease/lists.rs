@@ -111,7 +111,18 @@ impl Lessor {
     }
 }
 
-async fn end_run_if_full(items: usize, pace: &mut Pace) {
+/// A copy of the leases of a checkpoint.
+pub(crate) async fn copy_records(records: &[LeaseRecord], pace: &mut Pace) -> Vec<LeaseRecord> {
+    let mut copy = Vec::with_capacity(records.len());
+    for run in records.chunks(RUN_MAX) {
+        copy.extend_from_slice(run);
+        end_run_if_full(run.len(), pace).await;
+    }
+    copy
+}
+
+/// Ends the step if so many items fill a run.
+pub(super) async fn end_run_if_full(items: usize, pace: &mut Pace) {
     if items.is_multiple_of(RUN_MAX) {
         pace.end_step().await;
     }

@@ -8,16 +8,17 @@
 mod lists;
 mod promotion;
 mod queue;
+mod restore;
 mod timers;
 
 use crate::command::{Event, Refusal};
 use crate::limits::LEASE_TTL_MAX;
 use crate::mvcc::{KeySet, LeasedKeys, record};
 use crate::paged::PagedMap;
-use crate::storage::state::LeaseRecord;
 use crate::types::{Instant, LeaseId};
 use alloc::vec::Vec;
 use bytes::Bytes;
+pub(crate) use lists::copy_records;
 use timers::{Countdown, LeaseTimers, ttl_duration};
 
 /// The result of a lease renewal.
@@ -94,33 +95,6 @@ impl Lessor {
         Lessor { min_ttl, checkpoints, leases, attached, promotions: 0, timers: None, visits: 0 }
     }
 
-    /// Replaces everything by these leases and attached keys. The lessor is not the primary one
-    /// afterwards.
-    ///
-    /// As in etcd, a key whose lease is not in the list is attached to no lease: the lease was
-    /// revoked, and the key's record still names it.
-    pub fn restore(
-        &mut self,
-        leases: &[LeaseRecord],
-        attached: impl Iterator<Item = (LeaseId, Bytes)>,
-    ) {
-        self.restore_with(leases, attached.collect());
-    }
-
-    /// Like [`restore`](Lessor::restore), without a second copy of the keys.
-    pub(crate) fn restore_with(&mut self, leases: &[LeaseRecord], mut attached: LeasedKeys) {
-        let restored = |record: &LeaseRecord| {
-            let (ttl, remaining) = (record.ttl.max(self.min_ttl), record.remaining);
-            (record.lease, Lease { ttl, remaining, countdown: Countdown::default() })
-        };
-        self.leases = leases.iter().map(restored).collect();
-        let is_revoked = |id: &LeaseId| !self.knows(*id) || mutant!(RestoreForgetsKeys);
-        for revoked in Vec::from_iter(attached.leases().filter(is_revoked)) {
-            attached.take(revoked);
-        }
-        (self.attached, self.timers) = (attached, None);
-    }
-
     /// Creates a lease and returns the granted time to live in seconds.
     ///
     /// # Errors
@@ -191,6 +165,11 @@ impl Lessor {
     /// The keys attached to a lease, ascending.
     pub fn keys(&self, id: LeaseId) -> impl Iterator<Item = &Bytes> {
         self.attached.of(id)
+    }
+
+    /// The first of a lease's keys from this one on.
+    pub(crate) fn first_key_from(&self, id: LeaseId, from: &Bytes) -> Option<&Bytes> {
+        self.attached.first_from(id, from)
     }
 
     /// Attaches a key to a lease after a put. Does nothing for [`LeaseId::NONE`].

@@ -16,20 +16,34 @@ use super::store::Store;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 const SLOTS: usize = CHUNK_POSITIONS as usize;
+
+/// The chunks that a step of a release goes through. Each may have a lender for every slot.
+const RELEASE_STEP_CHUNKS: usize = 64;
 
 /// A store's part in borrowing. Its views have none, so that they keep no file mapped for it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeyLending {
     /// What new chunks borrow from, and the next of them.
     offer: Option<(Arc<Lenders>, u64)>,
-    /// No chunk before this one borrows; `None` if none does.
+    /// No chunk before this one borrows, unless a release has yet to see it; `None` if none does.
     first_borrower: Option<u64>,
+    release: Option<LenderRelease>,
+}
+
+/// Gathers the chunks that are still borrowed from, and then makes them the only lenders.
+#[derive(Clone, Debug)]
+struct LenderRelease {
+    unseen: Range<u64>,
+    /// The borrowers that were seen, and still have their old lenders.
+    borrowers: Vec<u64>,
+    lenders: Arc<Lenders>,
 }
 
 /// Chunks by number, of which the mapped ones lend. They outlast a compaction, which may keep a tombstone and remove what it deletes.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Lenders {
     chunks: SparseMap<ChunkRecords>,
     read_ahead: Option<ReadAhead>,
@@ -62,23 +76,64 @@ impl Store {
         });
     }
 
-    /// Ends that, and lets go of the files that chunks have left, whose space a checkpoint is about to free.
-    pub(crate) fn release_lenders(&mut self) {
-        let Some(first) = core::mem::take(&mut self.lending).first_borrower else { return };
-        let history = &mut self.state.history;
-        let (mut chunks, mut borrowers) = (SparseMap::default(), Vec::new());
-        // The oldest borrower comes first. Its lenders have all records that later versions of them have.
-        for (number, records) in history.records_from(first) {
-            let Some(body) = records.borrowing() else { continue };
-            for lender in body.sources().map(|at| at / CHUNK_POSITIONS) {
-                chunks.get_or_insert(lender, || body.lenders.newest_copy(lender, history));
-            }
-            borrowers.push((number, Arc::clone(&body.own)));
+    /// Ends that, and runs the first step of a release: the store lets go of the files that chunks have left, whose
+    /// space a checkpoint is about to free.
+    pub(crate) fn begin_release(&mut self) {
+        let KeyLending { first_borrower, release, .. } = core::mem::take(&mut self.lending);
+        let unseen = release.map(|it| it.unseen).filter(|it| !it.is_empty());
+        let first = first_borrower.into_iter().chain(unseen.map(|it| it.start)).min();
+        let (end, read_ahead) = (self.state.history.sealed(), self.state.read_ahead);
+        self.lending.release = first.map(|first| LenderRelease {
+            unseen: first..end,
+            borrowers: Vec::new(),
+            lenders: Arc::new(Lenders { chunks: SparseMap::default(), read_ahead }),
+        });
+        self.continue_release();
+    }
+
+    /// Whether a release needs more steps. That is no decision: a recorded store borrows nothing.
+    pub(crate) fn is_releasing(&self) -> bool {
+        self.lending.release.is_some()
+    }
+
+    pub(crate) fn continue_release(&mut self) {
+        for _ in 0..RELEASE_STEP_CHUNKS {
+            self.lending.release_next(&mut self.state.history);
         }
-        self.lending.first_borrower = borrowers.first().map(|(number, _)| *number);
-        let lenders = Arc::new(Lenders { chunks, read_ahead: self.state.read_ahead });
-        for (number, own) in borrowers {
-            history.set_borrowing(number, BorrowingBody { own, lenders: Arc::clone(&lenders) });
+    }
+
+    /// A whole release at once.
+    pub(crate) fn release_lenders(&mut self) {
+        self.begin_release();
+        while self.is_releasing() {
+            self.continue_release();
+        }
+    }
+}
+
+impl LenderRelease {
+    /// The next chunk, unless all were seen.
+    fn next_unseen<'a>(&mut self, history: &'a History) -> Option<(u64, &'a ChunkRecords)> {
+        let next = history.records_from(self.unseen.start).next();
+        let next = next.filter(|(number, _)| self.unseen.contains(number));
+        self.unseen.start = next.map_or(self.unseen.end, |(number, _)| number + 1);
+        next
+    }
+
+    /// The oldest borrower comes first. Its lenders have all records that later versions of them have.
+    fn gather(&mut self, number: u64, body: &BorrowingBody, history: &History) {
+        let chunks = &mut Arc::make_mut(&mut self.lenders).chunks;
+        for lender in body.sources().map(|at| at / CHUNK_POSITIONS) {
+            chunks.get_or_insert(lender, || body.lenders.newest_copy(lender, history));
+        }
+        self.borrowers.push(number);
+    }
+
+    /// Gives the new lenders to a chunk, unless it was stored or compacted since it was seen.
+    fn reassign(&self, number: u64, history: &mut History) {
+        if let Some(body) = history.records_of(number).and_then(ChunkRecords::borrowing) {
+            let (own, lenders) = (Arc::clone(&body.own), Arc::clone(&self.lenders));
+            history.set_borrowing(number, BorrowingBody { own, lenders });
         }
     }
 }
@@ -98,6 +153,20 @@ impl KeyLending {
 
     pub(super) fn withdraw_offer(&mut self) {
         self.offer = None;
+    }
+
+    /// Takes a release one chunk further.
+    fn release_next(&mut self, history: &mut History) {
+        let Some(release) = &mut self.release else { return };
+        if let Some((number, records)) = release.next_unseen(history) {
+            let Some(body) = records.borrowing() else { return };
+            release.gather(number, body, history);
+            self.first_borrower = Some(self.first_borrower.map_or(number, |it| it.min(number)));
+        } else if let Some(number) = release.borrowers.pop() {
+            release.reassign(number, history);
+        } else {
+            self.release = None;
+        }
     }
 }
 
@@ -219,7 +288,7 @@ mod tests {
     fn end_checkpoint(store: &mut Store, view: KvView) -> Vec<Chunk> {
         let copy = |chunk: Chunk| Chunk { bytes: Bytes::copy_from_slice(&chunk.bytes), ..chunk };
         let files = view.chunks().map(copy).filter(|chunk| store.adopt(chunk)).collect();
-        store.release_lenders();
+        store.begin_release();
         files
     }
 
@@ -229,6 +298,7 @@ mod tests {
 
     fn change(store: &mut Store, checkpoint: &mut KvView, draw: u64) {
         let from = draw / 8 % KEYS;
+        store.continue_release();
         match draw % 8 {
             0 | 1 => (from..from + 200).for_each(|nth| put(store, nth)),
             2 | 3 => delete(store, from, 200),
@@ -271,5 +341,35 @@ mod tests {
         end_checkpoint(&mut store, view);
         assert!(count_borrowers(&store) > 0 && old_files.iter().all(|it| it.bytes.is_unique()));
         assert_eq!(store.view().hash(0), hash);
+    }
+
+    #[test]
+    fn a_long_release_goes_on_beside_writes_and_may_begin_again_at_any_step() {
+        const MANY: u64 = 100 * CHUNK_POSITIONS;
+        let fill = |store: &mut Store, nth: u64| {
+            let put = Put { key: format!("{:04}", nth * 7 % MANY).into(), ..Put::default() };
+            store.put(&put, &|_| true).expect("a plain put");
+        };
+        for steps_before in 0..4 {
+            let mut store = Store::new();
+            (0..MANY).for_each(|nth| fill(&mut store, nth));
+            let view = store.view();
+            let oldest_files = end_checkpoint(&mut store, view.clone());
+            store.lend_keys();
+            store.delete(&Delete { keys: Keys::All, prev_kv: false });
+            let (revision, hash) = (store.revision(), store.view().hash(0));
+
+            let old_files = end_checkpoint(&mut store, view.clone());
+            assert!(store.is_releasing());
+            (0..steps_before).for_each(|_| store.continue_release());
+            end_checkpoint(&mut store, view);
+            while store.is_releasing() {
+                (0..CHUNK_POSITIONS).for_each(|nth| fill(&mut store, nth));
+                store.continue_release();
+            }
+            assert_eq!(count_borrowers(&store), 100);
+            assert!(oldest_files.iter().chain(&old_files).all(|it| it.bytes.is_unique()));
+            assert_eq!(store.view().hash(revision).map(|it| it.hash), hash.map(|it| it.hash));
+        }
     }
 }

@@ -3,7 +3,6 @@
 //! A large write changes a copy of the store, which takes the store's place at the end. Until then reads,
 //! checkpoints and snapshots find the state before it.
 
-use super::chunk::Chunk;
 use super::leased::KeySet;
 use super::read_ahead::ReadWindow;
 use super::record;
@@ -187,16 +186,14 @@ impl LargeWrite {
         self.store.lend_keys();
     }
 
-    /// See [`Store::release_lenders`].
-    pub(crate) fn release_lenders(&mut self) {
-        self.store.release_lenders();
+    /// See [`Store::is_releasing`].
+    pub(crate) fn is_releasing(&self) -> bool {
+        self.store.is_releasing()
     }
 
-    /// See [`Store::adopt`].
-    pub(crate) fn adopt(&mut self, chunks: &[Chunk]) {
-        for chunk in chunks {
-            self.store.adopt(chunk);
-        }
+    /// The copy that it changes, for what must happen to each store.
+    pub(crate) fn store_mut(&mut self) -> &mut Store {
+        &mut self.store
     }
 }
 

@@ -39,11 +39,26 @@ impl KeysOfLease {
         one.into_iter().chain(many.into_iter().flatten().map(key_of))
     }
 
+    fn first_from(&self, from: &Bytes) -> Option<&Bytes> {
+        match self {
+            KeysOfLease::One(key) => Some(key).filter(|key| *key >= from),
+            KeysOfLease::Many(keys) => keys.iter_from(from).next().map(key_of),
+        }
+    }
+
     fn into_set(self) -> KeySet {
         match self {
             KeysOfLease::One(key) => KeySet::from_iter([(key, ())]),
             KeysOfLease::Many(keys) => *keys,
         }
+    }
+
+    fn into_keys(self) -> impl Iterator<Item = Bytes> {
+        let (one, many) = match self {
+            KeysOfLease::One(key) => (Some(key), KeySet::default()),
+            KeysOfLease::Many(keys) => (None, *keys),
+        };
+        one.into_iter().chain(many.into_entries().map(|(key, ())| key))
     }
 }
 
@@ -92,6 +107,11 @@ impl LeasedKeys {
         self.0.get(&lease).into_iter().flat_map(KeysOfLease::iter)
     }
 
+    /// The first key of a lease from this one on.
+    pub(crate) fn first_from(&self, lease: LeaseId, from: &Bytes) -> Option<&Bytes> {
+        self.0.get(&lease)?.first_from(from)
+    }
+
     /// The keys of all leases.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Bytes> {
         self.0.iter().flat_map(|(_, keys)| keys.iter())
@@ -105,6 +125,11 @@ impl LeasedKeys {
     /// Detaches all keys of a lease.
     pub(crate) fn take(&mut self, lease: LeaseId) -> KeySet {
         self.0.remove(&lease).map(KeysOfLease::into_set).unwrap_or_default()
+    }
+
+    /// All keys, each of which is freed only when the iterator has passed it.
+    pub(crate) fn into_keys(self) -> impl Iterator<Item = Bytes> {
+        self.0.into_entries().flat_map(|(_, keys)| keys.into_keys())
     }
 
     /// The leases that have keys, ascending.

@@ -168,7 +168,9 @@ impl Node {
             Order::Permit { by, what: Use::List } => {
                 self.answer_in_steps(ticket, LongRequest::PermitList(by))
             }
-            Order::Permit { .. } if self.state.is_revoking() => {
+            Order::Permit { .. }
+                if self.state.is_revoking() || self.state.is_restoring_leases() =>
+            {
                 self.lease_waiters.hold_order(ticket, order)
             }
             Order::Permit { by, what } => {

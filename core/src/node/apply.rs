@@ -58,7 +58,9 @@ impl Node {
     }
 
     pub(super) fn may_apply(&self) -> bool {
-        !self.checkpoints.is_heap_full(&self.raft) && !self.raft.is_damaged()
+        !self.checkpoints.is_heap_full(&self.raft)
+            && !self.raft.is_damaged()
+            && !self.state.is_restoring_leases()
     }
 
     /// The keys that applying the next entry visits at most. If it is a large write, one step of it runs

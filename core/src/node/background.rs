@@ -119,7 +119,7 @@ impl Node {
     /// Ends a durable checkpoint whose chunks are served from its files. The log before it may be compacted.
     pub(super) fn on_checkpoint_stored(&mut self, mark: Mark) {
         if self.checkpoints.is_current(mark) {
-            self.state.release_lenders(self.raft.is_disk_full());
+            self.state.begin_release(self.raft.is_disk_full());
             if let Some(index) = self.checkpoints.take_unacknowledged() {
                 self.raft.acknowledge(self.now, index);
             }

@@ -75,8 +75,23 @@ impl LongWork {
 }
 
 impl Node {
+    pub(super) fn has_long_work(&self) -> bool {
+        !self.long_work.is_idle()
+            || self.state.lessor().is_promoting()
+            || self.state.is_restoring_leases()
+            || self.state.is_releasing()
+    }
+
     pub(super) fn continue_long_work(&mut self) {
         self.state.lease_timers().continue_promotion();
+        if self.state.is_restoring_leases() {
+            self.work += STEP_KEYS as u64;
+            self.state.continue_lease_restore();
+        }
+        if self.state.is_releasing() {
+            self.work += STEP_KEYS as u64;
+            self.state.continue_release();
+        }
         self.continue_state_copy();
         self.continue_adoption();
         self.continue_answer();
@@ -161,6 +176,9 @@ impl Node {
     fn begin_next_answer(&mut self) -> Option<(Ticket, Answer)> {
         let waiting = &mut self.long_work.requests;
         while waiting.pop_front_if(|(ticket, _)| !self.requests.is_open(*ticket)).is_some() {}
+        if self.state.is_restoring_leases() {
+            return None;
+        }
         // A large revocation has taken the keys from its lease, which still has them until it ends.
         let (ticket, request) = waiting.pop_front_if(|(_, request)| {
             matches!(request, LongRequest::Export | LongRequest::Leases)

@@ -239,7 +239,9 @@ impl Node {
         if !self.outbox.has_outputs() {
             self.collect_outputs();
         }
-        self.outbox.pop()
+        // A replay borrows no keys, so this batch stays out of the outbox and its digest.
+        let released = || self.state.take_released_batch().map(Arc::new).map(Output::Applied);
+        self.outbox.pop().or_else(released)
     }
 
     /// Whether the next [`Input::Tick`] applies committed entries.
@@ -254,8 +256,7 @@ impl Node {
         if self.can_apply()
             || self.held.can_release(&self.raft)
             || self.can_release_change()
-            || !self.long_work.is_idle()
-            || self.state.lessor().is_promoting()
+            || self.has_long_work()
             || self.maintenance.can_defragment(&self.state)
         {
             return Some(self.now);

@@ -6,8 +6,10 @@ use super::{Node, Restored, start};
 use crate::note::Note;
 use crate::output::Output;
 use crate::raft::{Body, Message};
+use crate::storage::state::Checkpoint;
 use crate::types::{Index, NodeId, Term};
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 
 impl Node {
     /// The [lineage](crate::state::Checkpoint::lineage) of the state. It changes in the step that installs a
@@ -37,8 +39,7 @@ impl Node {
 
     /// Installs the snapshot, which replaces the log up to this index.
     pub(super) fn install(&mut self, from: NodeId, index: Index) {
-        let lessor = start::empty_lessor(&self.config);
-        let Some(config) = self.state.install_snapshot(index, lessor, &mut self.outbox) else {
+        let Some((config, leases)) = self.state.install_snapshot(index, &mut self.outbox) else {
             let why = "it announces a snapshot that was not received";
             return self.outbox.note(Note::PeerRefused { peer: from, why });
         };
@@ -51,7 +52,10 @@ impl Node {
         // The planner must know the new state before it gets the entries that follow it.
         self.long_work.cancel_checkpoints(0);
         let mark = self.begin_checkpoint();
-        self.outbox.push(Output::Store { mark, checkpoint: self.checkpoint() });
+        let state = self.state.without_leases(self.lineage(), self.raft.config().clone());
+        let checkpoint = Arc::new(Checkpoint { leases, ..state });
+        self.state.begin_lease_restore(&checkpoint, start::empty_lessor(&self.config));
+        self.outbox.push(Output::Store { mark, checkpoint });
         if mutant!(AcksStateAtOnce) {
             self.raft.acknowledge(self.now, index);
         }

@@ -7,6 +7,7 @@ mod compact_at_quota;
 mod handover;
 mod large;
 mod lone_member;
+mod long_work;
 mod many_leases;
 mod monitored;
 mod replay;

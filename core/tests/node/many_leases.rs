@@ -4,12 +4,11 @@ use crate::lone_member::{SECOND, World, config};
 use keel_core::auth::{Access, Denial, Identity, Permission, Request, Use};
 use keel_core::command::{Command, Put};
 use keel_core::lease::Lessor;
+use keel_core::limits::STEP_WORK_MAX;
 use keel_core::node::Config;
 use keel_core::{Input, LeaseId, Order, Reply, Ticket};
 
 const LEASES: i64 = 20_000;
-/// The simulator's bound for a step that applies no entry.
-const STEP_WORK_MAX: u64 = 4096;
 
 fn ttl_of(id: i64) -> i64 {
     [30, 5, 600][id as usize % 3]

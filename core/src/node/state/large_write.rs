@@ -9,7 +9,7 @@ use crate::budget::Budget;
 use crate::command::{Command, Event, Refusal, Reply};
 use crate::lease::Lessor;
 use crate::limits::SMALL_REQUEST_KEYS;
-use crate::mvcc::{Chunk, LargeWrite, OmittedEvents};
+use crate::mvcc::{LargeWrite, OmittedEvents};
 use crate::node::checkpoints::ChangedBytes;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -62,12 +62,13 @@ impl StateMachine {
         self.prepared.as_ref().is_some_and(|write| write.is_revocation)
     }
 
-    /// The keys that a command visits at most, unless it is a large write.
+    /// The keys, users or roles that a command visits at most, unless it is a large write.
     pub(crate) fn small_write(&self, command: &Command) -> Option<u64> {
         match command {
             Command::Revoke { lease } => {
                 Some(1 + self.lessor.count_keys(*lease)).filter(|keys| *keys <= SMALL_REQUEST_KEYS)
             }
+            Command::Auth(request) => Some(self.auth.visited_by(request).max(1)),
             _ => self.store.small_write(command),
         }
     }
@@ -152,11 +153,5 @@ impl StateMachine {
     /// What the large write in progress has added to the history.
     pub(crate) fn prepared_bytes(&self) -> u64 {
         self.prepared.as_ref().map_or(0, |prepared| prepared.write.written_bytes())
-    }
-
-    pub(crate) fn adopt_into_write(&mut self, chunks: &[Chunk]) {
-        if let Some(prepared) = &mut self.prepared {
-            prepared.write.adopt(chunks);
-        }
     }
 }

@@ -5,15 +5,15 @@
 mod alarms;
 mod commands;
 mod large_write;
+mod restore;
 
 use super::config::Restored;
-use super::outbox::OutputQueue;
-use crate::auth::{Auth, Token};
+use crate::auth::Auth;
 use crate::command::Event;
-use crate::lease::Lessor;
+use crate::lease::{Lessor, copy_records};
 use crate::members::Cluster;
 use crate::mvcc::{Chunk, Compaction, Operations, ReadAhead, Store};
-use crate::output::{Batch, Output};
+use crate::output::Batch;
 use crate::raft::Configuration;
 use crate::steps::Steps;
 use crate::storage::state::Checkpoint;
@@ -23,8 +23,9 @@ use alarms::Alarms;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::mem;
+use core::{iter, mem};
 use large_write::PreparedWrite;
+use restore::LeaseRestore;
 
 #[derive(Debug)]
 pub(super) struct StateMachine {
@@ -39,6 +40,7 @@ pub(super) struct StateMachine {
     prepared: Option<PreparedWrite>,
     /// A received snapshot that raft has not accepted yet.
     arrived: Option<Box<Restored>>,
+    lease_restore: Option<LeaseRestore>,
     batch: UnpublishedChanges,
     /// Whether the leader must check the cluster version again.
     versions_moved: bool,
@@ -55,7 +57,7 @@ crate::code::code!(struct StateMachine {
     applied,
     batch,
     versions_moved,
-} with nothing in prepared, arrived, replies_with_views);
+} with nothing in prepared, arrived, lease_restore, replies_with_views);
 
 /// What has changed since the last published batch.
 #[derive(Debug, Default)]
@@ -66,11 +68,13 @@ struct UnpublishedChanges {
     events: Vec<Event>,
     /// Whether nobody wants the events, as in most replays of a stopped member's log.
     discards_events: bool,
+    /// Whether the last batch's view keeps files for lenders that the store has released since.
+    has_old_lenders: bool,
 }
 
-crate::code::code!(struct UnpublishedChanges { is_due, before, discards_events } with nothing in events);
+crate::code::code!(struct UnpublishedChanges { is_due, before, discards_events } with nothing in events, has_old_lenders);
 
-/// Starts and snapshots.
+/// The start and the end.
 impl StateMachine {
     /// The state before the first entry.
     pub(super) fn new(cluster_id: u64, lessor: Lessor) -> StateMachine {
@@ -85,61 +89,10 @@ impl StateMachine {
             applied: Default::default(),
             prepared: None,
             arrived: None,
+            lease_restore: None,
             versions_moved: false,
             replies_with_views: false,
         }
-    }
-
-    /// Fills a new state from a checkpoint, and returns raft's part of that.
-    pub(super) fn start_from(&mut self, checkpoint: Restored) -> Configuration {
-        self.batch.before = checkpoint.store.revision();
-        self.restore(checkpoint)
-    }
-
-    pub(super) fn offer_snapshot(&mut self, snapshot: Box<Restored>) {
-        self.arrived = Some(snapshot);
-    }
-
-    pub(super) fn discard_snapshot(&mut self) {
-        self.arrived = None;
-    }
-
-    /// Replaces the state by the offered snapshot if that ends at `index`, and returns raft's part of it.
-    pub(super) fn install_snapshot(
-        &mut self,
-        index: Index,
-        empty: Lessor,
-        outbox: &mut OutputQueue,
-    ) -> Option<Configuration> {
-        let snapshot = self.arrived.take_if(|arrived| arrived.index == index)?;
-        assert!(index > self.index(), "an installed snapshot is ahead of the applied index");
-        if snapshot.auth != *self.auth {
-            // It is unknown which tokens are still valid.
-            outbox.push(Output::Token(Token::AllEnded));
-        }
-        self.prepared = None;
-        self.lessor = empty;
-        self.batch.is_due = true;
-        let read_ahead = self.store.read_ahead();
-        let config = self.restore(*snapshot);
-        self.store.set_read_ahead(read_ahead);
-        Some(config)
-    }
-
-    fn restore(&mut self, restored: Restored) -> Configuration {
-        let Restored { index, term, mut store, leases, alarms, cluster, auth, config } = restored;
-        // The keys of a lease are not stored with it: the records of the keys name their lease.
-        if !leases.is_empty() {
-            self.lessor.restore_with(&leases, store.take_leased());
-        }
-        store.set_omitted(None);
-        store.set_leases(self.lessor.len());
-        self.store = store;
-        self.alarms = Alarms::restore(alarms);
-        self.cluster = Arc::new(cluster);
-        self.auth = Arc::new(auth);
-        self.applied = (index, term);
-        config
     }
 
     /// The store, for another node to start from.
@@ -193,13 +146,26 @@ impl StateMachine {
     }
 
     pub(super) fn checkpoint(&self, lineage: u64, config: Configuration) -> Steps<Arc<Checkpoint>> {
+        let (mut state, leases) = (self.without_leases(lineage, config), self.lessor.view());
+        let snapshot = self.lease_restore.as_ref().map(|it| Arc::clone(&it.snapshot));
+        Steps::of(async move |mut pace| {
+            state.leases = match snapshot {
+                _ if mutant!(CheckpointLosesLeases) => Vec::new(),
+                Some(snapshot) => copy_records(&snapshot.leases, &mut pace).await,
+                None => leases.records(&mut pace).await,
+            };
+            Arc::new(state)
+        })
+    }
+
+    /// A checkpoint that still lacks its leases.
+    pub(super) fn without_leases(&self, lineage: u64, config: Configuration) -> Checkpoint {
         let index = match self.applied.0 {
             index if mutant!(CheckpointBehind) => index.prev(),
             index if mutant!(CheckpointAhead) => index.next(),
             index => index,
         };
-        let leases = self.lessor.view();
-        let mut state = Checkpoint {
+        Checkpoint {
             index,
             term: self.applied.1,
             lineage,
@@ -209,13 +175,7 @@ impl StateMachine {
             cluster: Arc::clone(&self.cluster),
             auth: Arc::clone(&self.auth),
             config,
-        };
-        Steps::of(async move |mut pace| {
-            if !mutant!(CheckpointLosesLeases) {
-                state.leases = leases.records(&mut pace).await;
-            }
-            Arc::new(state)
-        })
+        }
     }
 
     /// Compares the leases' keys with the store, unless a large revocation has taken some out.
@@ -237,6 +197,7 @@ impl StateMachine {
     pub(super) fn is_at_rest(&self) -> bool {
         self.batch.events.is_empty()
             && self.arrived.is_none()
+            && self.lease_restore.is_none()
             && self.prepared.is_none()
             && self.store.is_at_rest()
     }
@@ -256,6 +217,12 @@ impl StateMachine {
             let before = mem::replace(&mut self.batch.before, self.store.revision());
             Batch { view: self.view(), before, events: self.take_events() }
         })
+    }
+
+    /// A batch without changes, if the last one's view keeps more files than the state needs.
+    pub(super) fn take_released_batch(&mut self) -> Option<Batch> {
+        let is_due = !self.batch.is_due && mem::take(&mut self.batch.has_old_lenders);
+        is_due.then(|| Batch { view: self.view(), before: self.batch.before, events: Vec::new() })
     }
 
     /// The events of the next batch.
@@ -307,10 +274,11 @@ impl StateMachine {
 
     /// Serves these chunks from their copies, which are not on the heap.
     pub(super) fn adopt(&mut self, chunks: &[Chunk]) {
-        for chunk in chunks {
-            self.store.adopt(chunk);
+        for store in self.stores() {
+            for chunk in chunks {
+                store.adopt(chunk);
+            }
         }
-        self.adopt_into_write(chunks);
         self.batch.is_due |= !chunks.is_empty();
     }
 
@@ -322,13 +290,26 @@ impl StateMachine {
         }
     }
 
-    /// See [`Store::release_lenders`]. The published view has them too, so a full disk gets a new one at once.
-    pub(super) fn release_lenders(&mut self, is_disk_full: bool) {
-        self.store.release_lenders();
-        if let Some(prepared) = &mut self.prepared {
-            prepared.write.release_lenders();
-        }
+    /// See [`Store::begin_release`]. The published view has the lenders too, so a full disk gets a new one at once.
+    pub(super) fn begin_release(&mut self, is_disk_full: bool) {
+        self.stores().for_each(Store::begin_release);
         self.batch.is_due |= is_disk_full;
+    }
+
+    pub(super) fn is_releasing(&self) -> bool {
+        self.store.is_releasing()
+            || self.prepared.as_ref().is_some_and(|it| it.write.is_releasing())
+    }
+
+    /// Runs a step of a release that has not ended.
+    pub(super) fn continue_release(&mut self) {
+        self.stores().for_each(Store::continue_release);
+        self.batch.has_old_lenders = !self.is_releasing();
+    }
+
+    /// The store, and the copy of it that a large write changes.
+    fn stores(&mut self) -> impl Iterator<Item = &mut Store> {
+        iter::once(&mut self.store).chain(self.prepared.as_mut().map(|it| it.write.store_mut()))
     }
 
     /// Gives up all work in progress, whose results may depend on damaged bytes.
