@@ -98,11 +98,14 @@ async fn restore(
     let records = backend.records()?.map(|record| Ok(record?));
     let revisions = (0, backend.finished_compaction()?.unwrap_or(-1), backend.compacted()?);
     let store = add(import, records, revisions, raise, spill).await?;
+    // The database has negative ids last, and a checkpoint has them first.
+    let mut leases = backend.leases()?;
+    leases.sort_by_key(|record| record.lease);
     Ok(Restored {
         index: backend.index()?,
         term: backend.term()?,
         store,
-        leases: backend.leases()?,
+        leases,
         alarms: backend.alarms()?,
         cluster: cluster(cluster_id, backend)?,
         auth: backend.auth()?,
