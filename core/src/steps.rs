@@ -134,3 +134,27 @@ impl Pace {
         self.left = self.share;
     }
 }
+
+/// Counts visits, by which the simulator tells how long a step takes. Its clones share the count. Like mutants, the
+/// count exists only in builds with debug assertions.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct VisitMeter(#[cfg(debug_assertions)] Arc<core::sync::atomic::AtomicU64>);
+
+impl VisitMeter {
+    #[inline]
+    pub(crate) fn count(&self) {
+        // No count needs to be exact between threads.
+        #[cfg(debug_assertions)]
+        self.0.store(self.0.load(Relaxed) + 1, Relaxed);
+    }
+
+    /// The visits so far.
+    #[must_use]
+    pub fn read(&self) -> u64 {
+        #[cfg(debug_assertions)]
+        return self.0.load(Relaxed);
+        #[cfg(not(debug_assertions))]
+        0
+    }
+}

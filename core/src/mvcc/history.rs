@@ -21,12 +21,12 @@ use super::chunk::{
     front_of, pack, set_bits, step_back,
 };
 use super::digest::ChunkDigest;
-use super::meter::VisitMeter;
 use super::read_ahead::ReadAhead;
 use super::record;
 use super::sparse::SparseMap;
 use super::verify::{DamageFlag, DamagedChunk};
 use crate::limits::{CHANGES_MAX, STEP_KEYS};
+use crate::steps::VisitMeter;
 use crate::types::Revision;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -72,6 +72,7 @@ pub(super) struct History {
     pub(super) total_bytes: u64,
     /// The number of live records.
     pub(super) live_records: u64,
+    /// Counts the versions that are read and written, in this history and all its copies.
     pub(super) meter: VisitMeter,
     /// Shared by all histories that stem from the same one, and so agree on positions.
     pub(super) origin: Arc<DamageFlag>,

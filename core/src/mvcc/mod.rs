@@ -30,7 +30,6 @@ mod large_write;
 mod leaf;
 mod leased;
 mod list;
-mod meter;
 mod newest;
 mod operations;
 mod outline;

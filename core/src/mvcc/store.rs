@@ -114,6 +114,11 @@ impl Store {
         self.state.usage()
     }
 
+    /// The versions that were read and written so far.
+    pub(crate) fn visits(&self) -> u64 {
+        self.state.history.meter.read()
+    }
+
     /// Notes the number of leases, which count towards the size of the database.
     pub(crate) fn set_leases(&mut self, leases: usize) {
         self.state.leases = leases as u64;

@@ -37,7 +37,7 @@ impl Scanned {
 impl Hub {
     /// Runs one bounded step for unsynced watches.
     pub(super) async fn catch_up(&mut self, pace: &mut Pace) {
-        self.scan_large_revision();
+        self.scan_large_revision(pace).await;
         let Some(lead) = self.next_stream() else { return };
         let (base, _) = *self.streams.get(lead).unsynced.first().expect("a ready stream is behind");
         if self.large_scan.as_ref().is_some_and(|scan| scan.revision() == base) {

@@ -15,7 +15,7 @@ use super::{Delivery, HubInput, StreamId, Watch, WatchPermit, WatchResponse};
 use crate::command::{Event, Keys};
 use crate::limits::WATCH_FAN_OUT_MAX;
 use crate::output::Batch;
-use crate::steps::{Pace, at_once};
+use crate::steps::{Pace, VisitMeter, at_once};
 use crate::types::Instant;
 use crate::view::View;
 use alloc::boxed::Box;
@@ -294,6 +294,22 @@ impl Hub {
     #[must_use]
     pub fn size(&self) -> (usize, usize) {
         (self.streams.len(), self.watchers.len())
+    }
+
+    /// Counts each look at a watch. It can be read while a step pauses.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn meter(&self) -> VisitMeter {
+        self.watchers.meter.clone()
+    }
+
+    /// Drops the hub at a [pace](Hub::step_at), since each watch has several allocations.
+    #[doc(hidden)]
+    pub async fn discard(mut self, pace: &mut Pace) {
+        self.queue.clear();
+        while let Some((&stream, _)) = self.slots.first_key_value() {
+            self.on_close(stream, pace).await;
+        }
     }
 
     async fn advance_time(&mut self, now: Instant, pace: &mut Pace) {

@@ -122,11 +122,12 @@ impl Hub {
     }
 
     /// Scans the next block, if a scan runs.
-    pub(super) fn scan_large_revision(&mut self) {
+    pub(super) async fn scan_large_revision(&mut self, pace: &mut Pace) {
         let Some(LargeScan { view, next, members, .. }) = &mut self.large_scan else { return };
         let start = *next;
         let block = Block::read(view, next, self.config.scan_max);
         for (watcher, found) in members.iter_mut() {
+            pace.visit(0).await;
             let more = block.size_for(self.watchers.get(*watcher));
             if more.count > 0 {
                 found.take_if(|_| mutant!(LargeRevisionLosesStart));
@@ -138,14 +139,15 @@ impl Hub {
         if (*next == start || members.is_empty())
             && let Some(scan) = self.large_scan.take()
         {
-            self.finish_large_scan(scan);
+            self.finish_large_scan(scan, pace).await;
         }
     }
 
     /// Queues the responses, whether their streams still have credit or not: they take next to no memory.
-    fn finish_large_scan(&mut self, scan: LargeScan) {
+    async fn finish_large_scan(&mut self, scan: LargeScan, pace: &mut Pace) {
         let revision = scan.revision();
         for (slot, found) in scan.members {
+            pace.visit(0).await;
             let watcher = self.watchers.get_mut(slot);
             // For a step with fewer watches, the revision may not have been too large.
             if watcher.sync_state != WatchState::Unsynced(revision) {

@@ -407,7 +407,7 @@ mod tests {
             let batch = member.apply(&requests);
             member.step(batch);
         }
-        member.hub.report_resume_points(STREAM);
+        crate::steps::at_once(async |pace| member.hub.report_resume_points(pace, STREAM).await);
         let Some(Outgoing::Whole(point)) = member.hub.poll_within(|_| true) else {
             panic!("it gets a resume point");
         };

@@ -32,15 +32,25 @@ impl Hub {
     /// Sends a progress notification to each watch of a stream that is up to date or suspended, so that its client
     /// can resume from there. It is for a stream that is about to end, and needs no credit.
     #[doc(hidden)]
-    pub fn report_resume_points(&mut self, stream: StreamId) {
-        self.with_stream(stream, |hub, slot| {
-            let watchers = hub.streams.get(slot).watches.values().map(|at| hub.watchers.get(*at));
-            let points: Vec<_> =
-                watchers.filter_map(|it| Some((it.id, hub.resume_point(it)?))).collect();
-            for (id, revision) in points {
-                hub.respond(slot, id, revision, WatchResponse::Progress);
+    pub async fn report_resume_points(&mut self, pace: &mut Pace, stream: StreamId) {
+        let Some(&slot) = self.slots.get(&stream) else { return };
+        for watch in self.watches_of(slot, pace).await {
+            let watcher = self.watchers.get(watch);
+            if let Some(revision) = self.resume_point(watcher) {
+                self.respond(slot, watcher.id, revision, WatchResponse::Progress);
             }
-        });
+            pace.visit(0).await;
+        }
+    }
+
+    /// The watches of a stream, for a loop that changes the hub.
+    async fn watches_of(&self, slot: u32, pace: &mut Pace) -> Vec<u32> {
+        let mut watches = Vec::new();
+        for watch in self.streams.get(slot).watches.values() {
+            watches.push(*watch);
+            pace.visit(0).await;
+        }
+        watches
     }
 
     fn resume_point(&self, watcher: &Watcher) -> Option<i64> {
@@ -83,12 +93,7 @@ impl Hub {
     /// Sends a progress notification to each watch that requested them, is synced, and has received
     /// nothing since the last tick.
     async fn on_progress_tick(&mut self, slot: u32, pace: &mut Pace) {
-        let mut watches = Vec::new();
-        for watch in self.streams.get(slot).watches.values() {
-            watches.push(*watch);
-            pace.visit(0).await;
-        }
-        for watch in watches {
+        for watch in self.watches_of(slot, pace).await {
             pace.visit(0).await;
             let watcher = self.watchers.get_mut(watch);
             let eventful = mem::replace(&mut watcher.eventful, false);
@@ -108,7 +113,9 @@ impl Hub {
                 self.notify(watch);
             }
             next = watch + 1;
-            pace.visit(0).await;
+            if !mutant!(CompactionStallsHub) {
+                pace.visit(0).await;
+            }
         }
     }
 

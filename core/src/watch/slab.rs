@@ -1,5 +1,6 @@
 //! A slab: stores values under small, stable numbers, which are used as references.
 
+use crate::steps::VisitMeter;
 use alloc::vec::Vec;
 
 /// A slab with used and free slots.
@@ -7,11 +8,13 @@ use alloc::vec::Vec;
 pub(super) struct Slab<T> {
     slots: Vec<Option<T>>,
     free: Vec<u32>,
+    /// Counts each look at a value.
+    pub(super) meter: VisitMeter,
 }
 
 impl<T> Default for Slab<T> {
     fn default() -> Slab<T> {
-        Slab { slots: Vec::new(), free: Vec::new() }
+        Slab { slots: Vec::new(), free: Vec::new(), meter: VisitMeter::default() }
     }
 }
 
@@ -29,16 +32,19 @@ impl<T> Slab<T> {
 
     /// Removes a value. Its number may be used again.
     pub(super) fn remove(&mut self, slot: u32) -> T {
+        self.meter.count();
         let value = self.slots[slot as usize].take().expect("the slot holds a value");
         self.free.push(slot);
         value
     }
 
     pub(super) fn get(&self, slot: u32) -> &T {
+        self.meter.count();
         self.slots[slot as usize].as_ref().expect("the slot holds a value")
     }
 
     pub(super) fn get_mut(&mut self, slot: u32) -> &mut T {
+        self.meter.count();
         self.slots[slot as usize].as_mut().expect("the slot holds a value")
     }
 
@@ -54,6 +60,8 @@ impl<T> Slab<T> {
 
     /// All values with their numbers, in ascending order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
-        self.slots.iter().zip(0..).filter_map(|(value, slot)| Some((slot, value.as_ref()?)))
+        let slots = self.slots.iter().zip(0..);
+        let used = slots.filter_map(|(value, slot)| Some((slot, value.as_ref()?)));
+        used.inspect(|_| self.meter.count())
     }
 }

@@ -45,6 +45,24 @@ fn hub_of(store: &Store) -> Hub {
     hub
 }
 
+fn pauses_of(work: impl AsyncFnOnce(&mut Pace)) -> usize {
+    let (mut pace, mut pauses) = (Pace::of(WATCHES_PER_STEP), 0);
+    let mut work = pin!(work(&mut pace));
+    while work.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+        pauses += 1;
+    }
+    pauses
+}
+
+#[test]
+fn the_end_of_a_hub_pauses() {
+    let mut hub = hub_of(&Store::new());
+    let reporting = pauses_of(async |pace| hub.report_resume_points(pace, STREAM).await);
+    assert_eq!(responses(&mut hub).len(), WATCHES);
+    let discarding = pauses_of(async |pace| hub.discard(pace).await);
+    assert!(reporting.min(discarding) >= WATCHES / WATCHES_PER_STEP);
+}
+
 #[test]
 fn each_loop_over_all_watches_pauses() {
     const NOW: Instant = Instant(0);
@@ -74,13 +92,7 @@ fn each_loop_over_all_watches_pauses() {
         let mut at_once = hub.clone();
         at_once.step(now, input.clone());
 
-        let (mut pace, mut pauses) = (Pace::of(WATCHES_PER_STEP), 0);
-        {
-            let mut step = pin!(hub.step_at(&mut pace, now, input));
-            while step.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
-                pauses += 1;
-            }
-        }
+        let pauses = pauses_of(async |pace| hub.step_at(pace, now, input).await);
         assert!(pauses >= WATCHES / WATCHES_PER_STEP, "{case}: {pauses} pauses");
         assert_eq!(hub.counts(), at_once.counts(), "{case}");
         assert!(responses(&mut hub) == responses(&mut at_once), "{case}");

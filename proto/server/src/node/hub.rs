@@ -206,7 +206,7 @@ impl HubStream {
         self.refuse(CANNOT_SERVE.to_owned());
     }
 
-    /// Whether the hub has ended it. Responses may still be queued.
+    /// Whether the hub has ended it, or is about to. Responses may still follow.
     pub(crate) fn is_over(&self) -> bool {
         self.deliveries.is_over()
     }
@@ -330,17 +330,11 @@ impl HubRunner {
         now: Instant,
         call: HubCall,
     ) -> Option<Instant> {
-        let mut work = pin!(async {
+        let work = async {
             self.turn_at(pace, now, call).await;
             self.settle_at(pace).await
-        });
-        loop {
-            let step = work.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-            match step {
-                Poll::Ready(due) => return due,
-                Poll::Pending => yield_to_sockets().await,
-            }
-        }
+        };
+        yield_between_steps(work).await
     }
 
     async fn turn_at(&mut self, pace: &mut Pace, now: Instant, call: HubCall) {
@@ -387,7 +381,7 @@ impl HubRunner {
                 match (&input, &mut self.hub) {
                     (HubInput::Close { stream }, _) => drop(self.streams.remove(stream)),
                     (HubInput::Refuse { stream, reason }, Some(hub)) if reason == CANNOT_SERVE => {
-                        hub.report_resume_points(*stream);
+                        hub.report_resume_points(pace, *stream).await;
                     }
                     _ => {}
                 }
@@ -426,12 +420,23 @@ impl HubRunner {
         self.hub.as_ref().and_then(Hub::deadline)
     }
 
-    /// Tells all watches where to resume, and ends their streams.
-    pub(crate) fn finish(mut self) {
-        if let Some(hub) = &mut self.hub {
-            self.streams.keys().for_each(|stream| hub.report_resume_points(*stream));
-        }
-        self.settle();
+    /// Tells all watches where to resume, and ends their streams. It yields as [`serve`](HubRunner::serve) does, since
+    /// the driver may be handing over its leadership on the same thread.
+    pub(crate) async fn finish(mut self, pace: &mut Pace) {
+        self.streams.values().for_each(MailboxSender::announce_end);
+        let work = async {
+            if let Some(hub) = &mut self.hub {
+                for stream in self.streams.keys() {
+                    hub.report_resume_points(pace, *stream).await;
+                }
+            }
+            self.settle_at(pace).await;
+            self.streams.clear();
+            if let Some(hub) = self.hub.take() {
+                hub.discard(pace).await;
+            }
+        };
+        yield_between_steps(work).await;
     }
 
     fn give_way_if_demanded(&mut self) {
@@ -447,6 +452,18 @@ impl HubRunner {
         let needs_all = self.hub.as_ref().is_some_and(Hub::needs_all_batches);
         if std::mem::replace(&mut self.needs_all_batches, needs_all) != needs_all {
             route.set_unfiltered(needs_all);
+        }
+    }
+}
+
+/// Runs work that keeps to a pace. The thread's other tasks and its sockets get their turn after each step.
+async fn yield_between_steps<T>(work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    loop {
+        let step = work.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        match step {
+            Poll::Ready(result) => return result,
+            Poll::Pending => yield_to_sockets().await,
         }
     }
 }
@@ -764,6 +781,33 @@ pub(crate) mod tests {
         world.hub.demand_room();
         settle(&mut world);
         assert!(!is_readable());
+    }
+
+    #[test]
+    fn a_stop_yields_among_many_watches_whose_stream_knows_of_its_end_before_the_first_point() {
+        const WATCHES: usize = 100;
+        let mut world = Interleaving::new();
+        let mut stream = world.hub.open();
+        for _ in 0..WATCHES {
+            let watch = Watch { keys: Some(Keys::All), ..Watch::default() };
+            stream.create_permitted(watch, WatchPermit::anonymous(&view(&world.store)));
+        }
+        while world.turn() {}
+        let mut cx = Context::from_waker(Waker::noop());
+        while stream.poll_delivery(&mut cx).is_ready() {}
+
+        let (mut pace, mut points) = (Pace::of(10), 0);
+        let mut finish = pin!(world.runner.finish(&mut pace));
+        while finish.as_mut().poll(&mut cx).is_pending() {
+            assert!(stream.is_over());
+            let before = points;
+            while let Poll::Ready(Some(_)) = stream.poll_delivery(&mut cx) {
+                points += 1;
+            }
+            assert!(points - before <= 10);
+        }
+        assert_eq!(points, WATCHES);
+        assert!(matches!(stream.poll_delivery(&mut cx), Poll::Ready(None)));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::member::monitor::{certificate_expiry, lifecycle_log};
 use crate::member::runtime::{ServerRuntime, Socket, loop_budget};
 use crate::{Handle, HubCall, HubRunner, Services, api};
 use futures_util::future::OptionFuture;
-use keel_core::limits::GRPC_OVERHEAD_BYTES;
+use keel_core::limits::{GRPC_OVERHEAD_BYTES, STEP_WORK_MAX};
 use keel_core::steps::Pace;
 use keel_core::{Order, watch};
 use keel_host::{Failure, Logger, Stop, TaskGuard, Time};
@@ -30,7 +30,7 @@ const FINAL_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Calls after which a hub yields to the thread's other tasks.
 const HUB_CALLS_PER_YIELD: usize = 64;
 /// Watches and responses after which it does, also within a call: about a millisecond.
-const HUB_WATCHES_PER_YIELD: usize = 4096;
+const HUB_WATCHES_PER_YIELD: usize = STEP_WORK_MAX as usize;
 
 /// Called when the server is ready.
 pub type Ready = Box<dyn FnOnce() + Send>;
@@ -119,7 +119,7 @@ impl<R: ServerRuntime> Shard<R> {
                 let turn = async |now, call| hub.serve(&mut pace, now, call).await;
                 hub::run(time, timer, loop_budget::<R>(HUB_CALLS_PER_YIELD), stop, calls, turn)
                     .await;
-                hub.finish();
+                hub.finish(&mut Pace::of(HUB_WATCHES_PER_YIELD)).await;
             }
         });
         let services = services.on_shard(&host, config.shards);

@@ -41,6 +41,8 @@ struct MailboxState {
     /// The task that found the mailbox empty last.
     waker: Option<Waker>,
     over: bool,
+    /// Whether the responses that follow are the last ones.
+    is_ending: bool,
     /// What the waiting responses take.
     memory: Charge,
     /// Whether the hub sends no events until the mailbox is empty.
@@ -120,6 +122,11 @@ impl MailboxSender {
         self.0.lock_state().states.get_or_insert_with(|| states.clone());
     }
 
+    /// Lets the stream know that its last responses follow.
+    pub(super) fn announce_end(&self) {
+        self.0.lock_state().is_ending = true;
+    }
+
     /// Ends the stream after the responses that are queued already.
     pub(super) fn end(&self) {
         let mut inner = self.0.lock_state();
@@ -167,7 +174,8 @@ impl Drop for MailboxSender {
 
 impl MailboxReceiver {
     pub(super) fn is_over(&self) -> bool {
-        self.0.lock_state().over
+        let inner = self.0.lock_state();
+        inner.over || inner.is_ending
     }
 
     pub(super) fn states(&self) -> SharedStates {
