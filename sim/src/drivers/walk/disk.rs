@@ -70,7 +70,7 @@ impl Disks {
         // Time alone gives only the log something to do.
         let has_input = std::mem::take(&mut life.planner_has_input);
         for lane in [Lane::Log].into_iter().chain(has_input.then_some(Lane::Bulk)) {
-            while let Some(plan) = life.planner.poll(lane) {
+            while let Some(plan) = life.step_planner(|planner| planner.poll(lane)) {
                 // A torn block shows this, too, but only if the power fails at that very write.
                 let splits_page = |op: &DiskOp| matches!(op, DiskOp::Write { at, .. } if !at.is_multiple_of(PAGE as u64));
                 assert!(!plan.ops.iter().any(splits_page), "a write begins within a page");
@@ -319,7 +319,7 @@ fn review_space(
 
 fn ended(at: usize, life: &mut Process, lane: Lane, clock: Instant, members: &mut Members) {
     let flight = life.flight(lane).take().expect("a plan is in flight");
-    let done = life.planner.done(flight.plan);
+    let done = life.step_planner(|planner| planner.done(flight.plan));
     life.planner_has_input = true;
     if let Some(mark) = done.persisted {
         if let Some((file, offset)) = flight.synced_write.filter(|(_, offset)| *offset > 0) {

@@ -4,6 +4,7 @@
 
 use super::bus::{NetworkEvent, report_links};
 use super::disk::{check_seal, disk_fails};
+use super::hub::PacedHub;
 use super::member::{Process, ProcessEnd};
 use super::oracle::check_health;
 use super::serve::Requester;
@@ -13,7 +14,7 @@ use crate::language::CoveragePoint;
 use crate::run::Violation;
 use keel_core::auth::Token;
 use keel_core::raft::Message;
-use keel_core::watch::{Hub, HubInput};
+use keel_core::watch::HubInput;
 use keel_core::{Input, Instant, Note, Output, SpillBatch};
 
 impl Walk {
@@ -82,7 +83,7 @@ impl Walk {
         Ok(())
     }
 
-    /// Keeps a member busy for as long as the steps of its turn take.
+    /// Keeps a member busy for as long as the steps of its turn take, and checks that each was short.
     fn spend_time(&mut self, at: usize, life: &mut Process) -> Result<(), Violation> {
         let work = std::mem::take(&mut life.node.work);
         let takes = self.env.knobs().work * u32::try_from(work.visits).unwrap_or(u32::MAX);
@@ -90,7 +91,8 @@ impl Walk {
             let busy_until = &mut self.members[at].suspended_until;
             *busy_until = self.env.now().max(*busy_until).after(takes);
         }
-        work.check(&member_name(at))
+        let name = member_name(at);
+        [work, life.planner_work, life.hub.work].iter().try_for_each(|work| work.check(&name))
     }
 
     /// A driver has taken the last input of its turn.
@@ -292,7 +294,7 @@ impl Walk {
     pub(super) fn with_hub(
         &mut self,
         at: usize,
-        step: impl FnOnce(&mut Hub, Instant),
+        step: impl FnOnce(&mut PacedHub, Instant),
     ) -> Result<(), Violation> {
         if self.members[at].suspended_until > self.env.now() {
             return Ok(());

@@ -2,7 +2,7 @@
 
 use super::archive::Archiver;
 use super::disk::LastCommit;
-use super::member_id;
+use super::hub::PacedHub;
 use super::oracle::{OwnAlarm, StepTimes};
 use super::recorder::RecordedNode;
 use super::repair::RepairProgress;
@@ -11,19 +11,17 @@ use crate::judge::invariants::durability::Promises;
 use crate::judge::invariants::memory::UnwrittenChanges;
 use crate::judge::invariants::quorum::Durable;
 use crate::judge::invariants::space::SpaceBudget;
+use crate::judge::invariants::steps::TurnWork;
 use crate::judge::invariants::tickets::OpenTickets;
 use crate::judge::invariants::tokens::IssuedTokens;
 use crate::language::Knobs;
 use crate::machine::clock::Clock;
 use crate::machine::device::{Device, Fault};
-use crate::machine::member::WATCH_PROGRESS;
 use crate::machine::membership::MembershipState;
 use crate::machine::random::Random;
 use keel_core::auth::Tokens;
 use keel_core::disk::{DiskOp, File, Lane};
-use keel_core::limits::WATCH_STEP_MAX;
-use keel_core::watch::{self, Hub};
-use keel_core::{Instant, NodeId, Planner, Resources, Term, Ticket, View};
+use keel_core::{Instant, Planner, Resources, Term, Ticket, View};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -70,7 +68,7 @@ pub(super) struct Member {
 /// The memory of a process.
 pub(super) struct Process {
     pub(super) node: RecordedNode,
-    pub(super) hub: Hub,
+    pub(super) hub: PacedHub,
     /// The state after its last applied batch.
     pub(super) published: View,
     /// The pending requests.
@@ -91,6 +89,8 @@ pub(super) struct Process {
     /// Whether the end of the driver's turn is scheduled.
     pub(super) is_in_turn: bool,
     pub(super) planner: Planner,
+    /// What the planner's steps have done.
+    pub(super) planner_work: TurnWork,
     /// Whether the planner has had new input since it last had nothing to do.
     pub(super) planner_has_input: bool,
     pub(super) log: Option<PlanInFlight>,
@@ -133,7 +133,7 @@ impl Process {
         knobs: &Knobs,
     ) -> Process {
         let view = node.view();
-        let hub = hub(node.status().id, view.clone(), knobs);
+        let hub = PacedHub::new(node.status().id, view.clone(), knobs);
         let (asked, log, bulk, wake, end) = (OpenTickets::default(), None, None, None, None);
         Process {
             node,
@@ -151,6 +151,7 @@ impl Process {
             last_contact: Instant(0),
             is_in_turn: false,
             planner,
+            planner_work: TurnWork::default(),
             planner_has_input: true,
             last_commit: None,
             log,
@@ -159,6 +160,14 @@ impl Process {
             archiver: None,
             end,
         }
+    }
+
+    /// Runs a step of the planner, and counts its work.
+    pub(super) fn step_planner<T>(&mut self, step: impl FnOnce(&mut Planner) -> T) -> T {
+        let before = self.planner.work();
+        let result = step(&mut self.planner);
+        self.planner_work.add_step(self.planner.work() - before, 0);
+        result
     }
 
     pub(super) fn flight(&mut self, lane: Lane) -> &mut Option<PlanInFlight> {
@@ -206,23 +215,4 @@ impl Member {
         *left -= 1;
         self.power_loss_in.take_if(|left| *left == 0).is_some()
     }
-}
-
-fn hub(id: NodeId, view: View, knobs: &Knobs) -> Hub {
-    let usual =
-        watch::HubConfig { progress_interval: WATCH_PROGRESS, ..watch::HubConfig::default() };
-    if !knobs.is_miniature() {
-        return Hub::new(usual, view);
-    }
-    // The second member's steps are so small that transactions are too large for them.
-    let (step_limit, scan_max) = if id == member_id(1) { (3, 2) } else { (WATCH_STEP_MAX, 8) };
-    // With these, fragments, catch-up and waiting also occur in a small store.
-    let small = watch::HubConfig {
-        fragment_bytes: 64,
-        answer_bytes: 512,
-        scan_max,
-        catch_up_max: 2,
-        ..usual
-    };
-    Hub::new(small, view).with_step_limit(step_limit)
 }

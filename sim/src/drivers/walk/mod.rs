@@ -23,6 +23,7 @@ mod driver;
 mod environment;
 mod faults;
 mod gray_link;
+mod hub;
 mod member;
 mod members;
 mod object_store;

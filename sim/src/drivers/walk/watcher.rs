@@ -2,6 +2,7 @@
 
 use super::WalkEvent;
 use super::environment::Environment;
+use super::hub::PacedHub;
 use super::member::Process;
 use super::members::Members;
 use super::users::CLIENT;
@@ -14,9 +15,7 @@ use crate::run::Violation;
 use crate::run::history::History;
 use keel_core::auth::ROOT;
 use keel_core::mvcc::record;
-use keel_core::watch::{
-    Delivery, Hub, HubInput, Outgoing, StreamId, Watch, WatchPermit, WatchResponse,
-};
+use keel_core::watch::{Delivery, HubInput, Outgoing, StreamId, Watch, WatchPermit, WatchResponse};
 use keel_core::{Event, Index, Instant};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -46,7 +45,7 @@ impl NewWatch {
         self.member
     }
 
-    pub(super) fn create(self, hub: &mut Hub, clock: Instant) {
+    pub(super) fn create(self, hub: &mut PacedHub, clock: Instant) {
         let NewWatch { stream, watch, permit, .. } = self;
         hub.step(clock, HubInput::Open { stream });
         hub.step(clock, HubInput::Credit { stream, bytes: CREDIT });
@@ -283,7 +282,7 @@ impl Watchers {
 }
 
 /// The next response of a hub. Some find no room, and are read from the history like large ones.
-fn next_delivery(hub: &mut Hub, loaded: &mut VecDeque<Delivery>) -> Option<Delivery> {
+fn next_delivery(hub: &mut PacedHub, loaded: &mut VecDeque<Delivery>) -> Option<Delivery> {
     while loaded.is_empty() {
         match hub.poll_within(|delivery| delivery.revision % 3 != 0)? {
             Outgoing::Whole(delivery) => return Some(delivery),

@@ -1,9 +1,9 @@
-//! No long step: whatever a request is about, and whatever ends, expires or is promoted, one step of a node goes
-//! through a bounded number of versions, leases, chunks and requests, besides a few for each entry that it applies.
-//! Otherwise heartbeats would wait for it.
+//! No long step: whatever a request is about, and whatever ends, expires, or is promoted, compacted or checkpointed,
+//! one step of a node, a planner or a hub goes through a bounded number of versions, leases, chunks, watches and
+//! requests, besides a few for each entry that it applies. Otherwise heartbeats would wait for it.
 
 use super::Violation;
-use keel_core::limits::{COMPACT_MAX, SMALL_REQUEST_KEYS, STEP_KEYS};
+use keel_core::limits::{SMALL_REQUEST_KEYS, STEP_WORK_MAX};
 
 /// The versions that the work on one key visits: its newest, some older ones, and the new one.
 const VISITS_PER_KEY: u64 = 8;
@@ -20,8 +20,7 @@ pub struct TurnWork {
 impl TurnWork {
     /// Adds a step that has applied so many entries.
     pub fn add_step(&mut self, work: u64, entries: u64) {
-        let most =
-            VISITS_PER_KEY * ((STEP_KEYS + COMPACT_MAX) as u64 + entries * SMALL_REQUEST_KEYS);
+        let most = STEP_WORK_MAX + VISITS_PER_KEY * entries * SMALL_REQUEST_KEYS;
         self.excess = self.excess.max((work > most).then_some((work, most)));
     }
 
