@@ -95,6 +95,7 @@ pub(super) fn begin(
     logger: &Logger,
 ) -> Result<Settings, ExitError> {
     let (voters, file) = (Voters::of(&settings)?, RecordFile::of(&config.data_dir));
+    voters.warn_of_invisible_end(logger);
     let mut record = file.read()?.unwrap_or_else(TrialRecord::new);
     if !has_begun(&settings) {
         let enrolled = async {

@@ -25,6 +25,25 @@ pub fn is_hidden(char: char) -> bool {
     is_line_break || !(char.is_whitespace() || is_printable(char))
 }
 
+/// Which end of a text has a blank or another character that cannot be seen: `"start"` or `"end"`. Editors and
+/// clipboards add these, and in a password they lock its owner out.
+#[doc(hidden)]
+#[must_use]
+pub fn invisible_end(text: &str) -> Option<&'static str> {
+    // Letters, marks and symbols to Unicode, but nothing is drawn for them.
+    let is_filler = |char| {
+        matches!(
+            char,
+            '\u{34f}' | '\u{115f}' | '\u{1160}' | '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180f}'
+                | '\u{2800}' | '\u{3164}' | '\u{fe00}'..='\u{fe0f}' | '\u{ffa0}'
+                | '\u{e0100}'..='\u{e01ef}'
+        )
+    };
+    let is_invisible = |char| char == ' ' || !is_printable(char) || is_filler(char);
+    let start = text.starts_with(is_invisible).then_some("start");
+    start.or(text.ends_with(is_invisible).then_some("end"))
+}
+
 /// Appends a character as an escape of JSON.
 pub fn push_json_escape(out: &mut String, char: char) {
     for unit in char.encode_utf16(&mut [0; 2]) {
@@ -71,6 +90,15 @@ mod tests {
         assert!(hidden.chars().all(|char| is_hidden(char) && !is_printable(char)));
         assert!("a \\\"'ü\u{301}א鍵🔑".chars().all(|char| is_printable(char) && !is_hidden(char)));
         assert!("\u{a0}\u{3000}".chars().all(|char| !is_printable(char) && !is_hidden(char)));
+    }
+
+    #[test]
+    fn only_the_ends_of_a_text_must_be_visible() {
+        for char in " \t\u{a0}\u{200b}\u{200e}\u{3000}\u{3164}\u{fe0f}\u{feff}".chars() {
+            let texts = [format!("{char}a"), format!("a{char}"), format!("a{char}b")];
+            assert_eq!(texts.map(|it| invisible_end(&it)), [Some("start"), Some("end"), None]);
+        }
+        assert_eq!(["", "鍵🔑", "u\u{308}"].map(invisible_end), [None; 3]);
     }
 
     #[test]

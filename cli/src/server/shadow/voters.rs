@@ -3,9 +3,9 @@
 use crate::server::settings::Settings;
 use hyper::Uri;
 use keel_core::shadow::{ClientAccess, VoterFacts};
-use keel_host::http1;
-use keel_host::text::without_marks;
+use keel_host::text::{invisible_end, without_marks};
 use keel_host::tls::go_error_text;
+use keel_host::{Logger, http1};
 use keel_runtime_tokio::ClientHost;
 use keel_server::Config;
 use keel_server::links::GrpcConnection;
@@ -63,6 +63,17 @@ impl Voters {
             true => ClientAccess::Certificate,
         };
         Ok(Voters { addresses, access, login: login(settings)?, credentials: RefCell::default() })
+    }
+
+    /// Warns if the password is not what its file seems to hold: the voters would only say that it is wrong.
+    pub(super) fn warn_of_invisible_end(&self, logger: &Logger) {
+        if let Some(end) = self.login.as_ref().and_then(|login| invisible_end(&login.password)) {
+            logger.warn(
+                "a space or an invisible character in --shadow-password-file is part of the \
+                 password; if it is a mistake, remove it",
+                &[("position", end.into())],
+            );
+        }
     }
 
     pub(super) async fn connect(&self, address: &Address) -> Result<Voter<'_>, Status> {

@@ -52,7 +52,7 @@ fn a_bootstrap_serves_nobody_before_authentication_also_at_a_member_without_the_
             assert_first_read_needs_a_user(&places, asked).await;
             places.at_rest().await;
             run_as_root(&places, "put k v").await;
-            assert!(!places.log(0).contains("sésame"));
+            assert!(!places.log(0).contains("sésame") && !places.log(0).contains("invisible"));
             (0..3).for_each(|nth| places.lose(nth));
         }
     });
@@ -71,6 +71,22 @@ fn each_start_enables_authentication_and_root_keeps_its_password() {
             assert_first_read_needs_a_user(&places, 0).await;
             run_as_root(&places, "auth disable").await;
         }
+    });
+}
+
+#[test]
+fn an_invisible_character_stays_in_roots_password_and_gets_a_warning() {
+    block_on(async {
+        let mut places = lone_member(&[]).await;
+        places.kill(0);
+        give_password(&mut places, 0, "secret\u{a0}\n".as_bytes());
+        places.start(0);
+        assert_first_read_needs_a_user(&places, 0).await;
+        let list = |user| places.etcdctl(&[0]).run(&[user, "user", "list"]);
+        places.until("root logs in", || list("--user=root:secret\u{a0}").status.success()).await;
+        list("--user=root:secret").fails();
+        let warning = "invisible character in --autopilot-root-password-file";
+        places.until("the member warns", || places.log(0).contains(warning)).await;
     });
 }
 

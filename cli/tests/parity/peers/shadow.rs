@@ -318,8 +318,10 @@ fn a_shadow_joins_with_tls_and_a_password_but_is_not_ready_with_an_open_port() {
         launch.add_flags(&[format!("--shadow-cert={cert}"), format!("--shadow-key={key}")]);
         assert!(Server::spawn(launch.clone()).refusal().await.contains("root's access"));
         let password = dir.path().join("password");
-        fs::write(&password, "secret\n").expect("there is room");
         launch.add_flags(&[format!("--shadow-password-file={}", password.display())]);
+        fs::write(&password, "secret \n").expect("there is room");
+        assert_contains(&Server::spawn(launch.clone()).refusal().await, "invisible character");
+        fs::write(&password, "secret\n").expect("there is room");
         let shadow = Server::spawn(launch);
         let found = report(&shadow, "it compares keys", |it| it.counts.keys_compared > 0).await;
         assert!(matches!(&found.blockers[..], [only] if only.contains("more open")), "{found:?}");

@@ -61,6 +61,9 @@ impl Pilot {
         }
         let (context, logger) = (services.context(), self.logger.clone());
         let password = self.settings.root_password.clone();
+        if let Some(password) = &password {
+            password.warn_of_invisible_end(&logger);
+        }
         self.host.spawn(async move {
             tokio::select! {
                 biased;

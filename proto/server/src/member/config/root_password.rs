@@ -1,7 +1,8 @@
 //! The password with which the autopilot creates the user root.
 
 use crate::identity::passwords::PASSWORD_BYTES_MAX;
-use keel_host::text::without_marks;
+use keel_host::Logger;
+use keel_host::text::{invisible_end, without_marks};
 use std::fmt;
 
 /// A password that can be hashed. Its `Debug` output hides it.
@@ -35,6 +36,17 @@ impl RootPassword {
         let content = without_marks(content);
         let text = str::from_utf8(&content).map_err(|_| "the password must be saved as UTF-8")?;
         RootPassword::new(text.trim_end_matches(['\r', '\n']).to_owned())
+    }
+
+    /// Warns if whoever reads the file would type another password. It stays as it is: it may be in use.
+    pub(in crate::member) fn warn_of_invisible_end(&self, logger: &Logger) {
+        if let Some(end) = invisible_end(&self.0) {
+            logger.warn(
+                "a space or an invisible character in --autopilot-root-password-file is part of \
+                 the password; if it is a mistake, remove it and run `etcdctl user passwd root`",
+                &[("position", end.into())],
+            );
+        }
     }
 
     pub(in crate::member) fn expose(&self) -> &str {
