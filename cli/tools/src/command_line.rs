@@ -16,9 +16,10 @@ pub use refusal::{mistake, usage};
 
 use crate::exit::{self, ExitError};
 use clap::builder::{StyledStr, ValueParser};
+use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, Parser};
-use find::{Found, WORDS, find};
+use find::{Found, WORDS, find, needs_value};
 use std::any::TypeId;
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -43,6 +44,12 @@ pub fn parse<P: Parser>() -> Result<(P, ArgMatches), ExitCode> {
         return Err(refusal::without_command(&found));
     }
     matched(&found, &found.ordered())
+}
+
+/// A line in the order that clap reads: the tool's name, its commands, and then all else.
+#[doc(hidden)]
+pub fn commands_first(tool: &Command, words: &[OsString]) -> Vec<OsString> {
+    find(tool, words).ordered()
 }
 
 fn matched<P: Parser>(found: &Found<'_>, words: &[OsString]) -> Result<(P, ArgMatches), ExitCode> {
@@ -72,8 +79,8 @@ fn with_help(command: Command) -> Command {
     shaped(command.subcommand(help)).disable_help_subcommand(true)
 }
 
-/// Like [`parse`], with the global flags' environment variables applied: `PREFIX_WRITE_OUT` sets
-/// `--write-out`.
+/// Like [`parse`], with the environment variables of the flags that the command inherits:
+/// `PREFIX_WRITE_OUT` sets `--write-out`.
 ///
 /// # Errors
 ///
@@ -88,25 +95,23 @@ pub fn with_environment<P: Parser>(
     let found = find(&tool, &typed);
     let mut words = found.ordered();
     let mut names = Vec::new();
-    for arg in tool.get_arguments().filter(|arg| arg.is_global_set()) {
+    let innermost = std::iter::successors(Some(matches), |outer| Some(outer.subcommand()?.1));
+    let matches = innermost.last().unwrap_or(matches);
+    for arg in found.inherited() {
         let Some(flag) = arg.get_long() else { continue };
         let name = variable(prefix, flag);
-        let on_command_line =
-            matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine);
         if let Some(value) = std::env::var_os(&name) {
-            if on_command_line {
+            if matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine) {
                 let what = "conflicting environment variable is shadowed by corresponding \
                             command-line flag (either unset environment variable or disable flag)";
                 eprintln!("{}", log_line("fatal", what, &name));
                 return Err(ExitCode::FAILURE);
             }
-            if value.is_empty() {
-                names.push(name);
-                continue;
+            if let Some(value) = in_force(arg, &name, value) {
+                let mut word = OsString::from(format!("--{flag}="));
+                word.push(value);
+                words.insert(1 + found.path.len(), word);
             }
-            let mut word = OsString::from(format!("--{flag}="));
-            word.push(value);
-            take(&tool, &mut words, word, &name);
         }
         names.push(name);
     }
@@ -119,19 +124,25 @@ pub fn variable(prefix: &str, flag: &str) -> String {
     format!("{prefix}_{}", flag.to_ascii_uppercase().replace('-', "_"))
 }
 
-/// Applies a variable's value as if it were on the command line. As in etcd, an invalid value
-/// changes nothing; here a warning says so.
-fn take(command: &Command, words: &mut Vec<OsString>, word: OsString, name: &str) {
-    let mut more = words.clone();
-    more.insert(1, word);
-    match command.clone().try_get_matches_from(&more) {
-        // An unknown output format is an error of another kind: it is kept, and fails where it is
-        // used.
-        Err(error) if error.kind() == clap::error::ErrorKind::ValueValidation => {
-            warning("environment variable cannot be read", name);
-        }
-        _ => *words = more,
+/// The value that a variable gives its flag. An invalid one gets a warning, and changes nothing,
+/// except that it turns a switch off, as in etcd: `INSECURE_TRANSPORT=no` must not mean plaintext.
+fn in_force(flag: &Arg, name: &str, value: OsString) -> Option<OsString> {
+    if value.is_empty() {
+        return None;
     }
+    let parser = Arg::new(WORDS).value_parser(flag.get_value_parser().clone());
+    let parsed =
+        Command::new("").arg(parser).try_get_matches_from(["".into(), "--".into(), value.clone()]);
+    // An error of another kind is reported with the whole line.
+    if !parsed.is_err_and(|error| error.kind() == ErrorKind::ValueValidation) {
+        return Some(value);
+    }
+    if needs_value(flag) {
+        warning("environment variable cannot be read", name);
+        return None;
+    }
+    warning("environment variable is neither true nor false, and counts as false", name);
+    Some("false".into())
 }
 
 fn warn_of_unknown(prefix: &str, names: &[String], known: &[&str]) {
@@ -168,7 +179,7 @@ pub fn shaped(command: Command) -> Command {
 fn shape(command: Command, hint: &StyledStr, root: bool) -> Command {
     // Where the root's help hides the global flags, it hides `--help`, too.
     let hidden = root && command.get_arguments().all(Arg::is_hide_set);
-    let help = Arg::new("help").short('h').long("help").action(ArgAction::Help).hide(hidden);
+    let help = help_flag().action(ArgAction::Help).hide(hidden);
     let name = command.get_name().to_owned();
     let command = command
         .after_help(hint.clone())
@@ -179,6 +190,10 @@ fn shape(command: Command, hint: &StyledStr, root: bool) -> Command {
         .arg(help.help(format!("help for {name}")))
         .mut_args(shaped_arg);
     command.mut_subcommands(|inner| shape(inner, hint, false))
+}
+
+fn help_flag() -> Arg {
+    Arg::new(HELP).short('h').long(HELP)
 }
 
 fn shaped_arg(arg: Arg) -> Arg {

@@ -9,11 +9,12 @@ use hyper::{HeaderMap, Method, StatusCode};
 use keel_host::http1;
 use keel_host::tls::go_error_text;
 use keel_runtime_tokio::ClientHost;
+use keel_tools::command_line::values::NEGATIVE;
 use keel_tools::connection::{Address, TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::pb::keelpb::load_client::LoadClient;
-use keel_wire::messages::urls::authority;
+use keel_wire::messages::urls::{self, authority};
 use pb::auth_client::AuthClient;
 use pb::cluster_client::ClusterClient;
 use pb::kv_client::KvClient;
@@ -55,7 +56,7 @@ pub(super) struct CtlClient {
     limited: bool,
 }
 
-/// The dial timeout if the flag is zero, as in etcd: longer than anybody waits.
+/// The dial timeout if the flag is not positive, as in etcd: longer than anybody waits.
 const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Default timeout of a short command.
 pub(super) const LIMIT: Duration = Duration::from_secs(5);
@@ -79,9 +80,7 @@ macro_rules! services {
 impl CtlClient {
     /// Connects and logs in on first use; fails over from one endpoint to the next.
     pub(super) fn new(global: &Global) -> Result<CtlClient, ExitError> {
-        let endpoints = global.endpoints.iter().map(|endpoint| endpoint.trim());
-        let endpoints = endpoints.filter(|endpoint| !endpoint.is_empty()).map(str::to_owned);
-        let endpoints: Vec<String> = endpoints.collect();
+        let endpoints = global.endpoints();
         let size = |bytes: i64, default| match usize::try_from(bytes) {
             Ok(bytes) if bytes > 0 => bytes,
             _ => default,
@@ -92,7 +91,7 @@ impl CtlClient {
             return Err(ExitError::connection("etcdclient: no available endpoints"));
         }
         let dial = match global.dial_timeout {
-            Duration::ZERO => UNLIMITED,
+            Duration::ZERO | NEGATIVE => UNLIMITED,
             dial => dial,
         };
         let limited = global.command_timeout.is_some();
@@ -275,10 +274,10 @@ impl CtlClient {
     }
 }
 
-/// The result of work that ends in time. With a limit of zero it does not begin, as in Go: tokio's timer
+/// The result of work that ends in time. Without a positive limit it does not begin, as in Go: tokio's timer
 /// would let it run until the next tick, which is long enough to send a write.
 async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
-    if limit.is_zero() {
+    if matches!(limit, Duration::ZERO | NEGATIVE) {
         return None;
     }
     timeout(limit, work).await.ok()
@@ -310,7 +309,14 @@ fn endpoint(
     dial: Duration,
     (every, patience): (Duration, Duration),
 ) -> Result<(Endpoint, Dialer), ExitError> {
-    let addresses = endpoints.iter().map(|endpoint| secure.address(endpoint));
+    // As in etcd, `https://` before the first endpoint also counts for those without a scheme.
+    let is_https = endpoints[0].to_ascii_lowercase().starts_with("https://");
+    let addresses = endpoints.iter().map(|endpoint| match urls::target(endpoint) {
+        None if is_https && !endpoint.contains("://") => {
+            secure.address(&format!("https://{endpoint}"))
+        }
+        _ => secure.address(endpoint),
+    });
     let addresses = addresses.collect::<Result<Vec<_>, _>>()?;
     let refused = |error: &dyn Error| ExitError::new(format!("{}: {error}", endpoints[0]));
     let Address { place, tls } = &addresses[0];
@@ -333,7 +339,7 @@ mod tests {
 
     #[tokio::test]
     async fn work_begins_only_if_it_has_time() {
-        for (limit, begins) in [(Duration::ZERO, false), (LIMIT, true)] {
+        for (limit, begins) in [(Duration::ZERO, false), (NEGATIVE, false), (LIMIT, true)] {
             let mut has_begun = false;
             let result = within(limit, async { has_begun = true }).await;
             assert_eq!((has_begun, result.is_some()), (begins, begins), "{limit:?}");

@@ -3,25 +3,29 @@
 use super::discovery;
 use super::login::Identity;
 use super::output::OutputFormat;
-use clap::{ArgAction, Args};
+use clap::builder::{PossibleValue, TypedValueParser};
+use clap::{Arg, ArgAction, Args, Command, ValueEnum};
 use keel_tools::command_line;
 use keel_tools::connection::TlsFlags;
 use keel_tools::exit::ExitError;
+use keel_tools::formats::NO_FORM;
+use std::ffi::OsStr;
 use std::time::Duration;
 
 /// The global flags.
 #[derive(Debug, Args)]
 pub(crate) struct Global {
     /// gRPC endpoints, separated by commas
-    #[arg(long, global = true, hide = true, value_delimiter = ',', action = ArgAction::Append,
+    #[arg(long, global = true, hide = true, action = ArgAction::Append,
         default_value = "127.0.0.1:2379")]
-    pub(crate) endpoints: Vec<String>,
+    endpoints: Vec<String>,
     /// Print the values of all global flags
     #[arg(long, global = true, hide = true)]
     pub(crate) debug: bool,
     /// Output format: fields, json, protobuf, simple or table
-    #[arg(short = 'w', long, global = true, hide = true, default_value = "simple")]
-    pub(crate) write_out: OutputFormat,
+    #[arg(short = 'w', long, global = true, hide = true, default_value = "simple",
+        value_parser = FormatName)]
+    write_out: String,
     /// Print byte strings and ids in hexadecimal
     #[arg(long, global = true, hide = true)]
     pub(crate) hex: bool,
@@ -82,6 +86,16 @@ pub(crate) struct Global {
 }
 
 impl Global {
+    /// The endpoints of all lists.
+    pub(super) fn endpoints(&self) -> Vec<String> {
+        self.endpoints.iter().flat_map(|list| endpoints_in(list)).collect()
+    }
+
+    /// The output format.
+    pub(super) fn format(&self) -> Result<OutputFormat, ExitError> {
+        OutputFormat::from_str(&self.write_out, false).map_err(|_| ExitError::feature(NO_FORM))
+    }
+
     /// Flags that name a file must not be empty.
     pub(crate) fn refuse_nameless_files(&self) -> Result<(), ExitError> {
         let files = [("cert", &self.cert), ("key", &self.key), ("cacert", &self.cacert)];
@@ -129,5 +143,44 @@ impl Global {
             blind: self.insecure_skip_tls_verify,
             domain: self.domain().filter(|_| !self.insecure_discovery),
         }
+    }
+}
+
+/// The endpoints of one list. To etcd it is a record of CSV, so its items may be quoted, and it ends
+/// with its line. Here it goes on if a comma stands at the line break.
+fn endpoints_in(list: &str) -> Vec<String> {
+    let mut endpoints = Vec::new();
+    for item in list.split(',').map(str::trim) {
+        let first = item.lines().next().unwrap_or_default();
+        let endpoint = first.trim().trim_matches('"').trim();
+        if !endpoint.is_empty() {
+            endpoints.push(endpoint.to_owned());
+        }
+        if first != item {
+            eprintln!(
+                "Warning: the endpoints after {endpoint} are ignored. Put commas between them."
+            );
+            break;
+        }
+    }
+    endpoints
+}
+
+/// Takes any name of a format, and offers the known ones for completion. As in etcd, only the last
+/// name on a line counts, and only for a command that has formats.
+#[derive(Clone, Copy, Debug)]
+struct FormatName;
+
+impl TypedValueParser for FormatName {
+    type Value = String;
+
+    fn parse_ref(&self, _: &Command, _: Option<&Arg>, name: &OsStr) -> Result<String, clap::Error> {
+        Ok(name.to_string_lossy().into_owned())
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        Some(Box::new(
+            OutputFormat::value_variants().iter().filter_map(ValueEnum::to_possible_value),
+        ))
     }
 }

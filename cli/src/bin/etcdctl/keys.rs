@@ -3,11 +3,13 @@
 use super::client::CtlClient;
 use super::output::{Output, OutputFormat};
 use clap::Args as ClapArgs;
+use keel_tools::command_line::values::integer_in;
 use keel_tools::exit::ExitError;
 use keel_tools::formats::quoted;
 use keel_tools::key_levels::behind_prefix;
 use keel_tools::stdout::print;
 use keel_wire::messages::pb::etcdserverpb as pb;
+use pb::range_request::{SortOrder, SortTarget};
 use std::ffi::{OsStr, OsString};
 use std::io::Read;
 use std::time::Duration;
@@ -170,8 +172,7 @@ fn standard_input() -> Result<Vec<u8>, ExitError> {
 
 /// Parses a lease id in hexadecimal, with Go's error.
 pub(super) fn lease_id(text: &str) -> Result<i64, String> {
-    i64::from_str_radix(text, 16)
-        .map_err(|_| format!("strconv.ParseInt: parsing {text:?}: invalid syntax"))
+    integer_in(text, 16)
 }
 
 pub(super) async fn get(client: &CtlClient, output: Output, get: Get) -> Result<(), ExitError> {
@@ -227,20 +228,19 @@ pub(super) fn range_request(get: Get) -> Result<pb::RangeRequest, ExitError> {
             "`--keys-only` and `--count-only` cannot be set at the same time, choose one",
         ));
     }
+    let serializable = is_serializable(&get.consistency)?;
     if get.words.len() > 1 && (get.prefix || get.from_key) {
         return Err(ExitError::arguments(
             "too many arguments, only accept one argument when `--prefix` or `--from-key` is set",
         ));
     }
-    let serializable = is_serializable(&get.consistency)?;
-    let order = match get.order.to_ascii_uppercase().as_str() {
-        "" => pb::range_request::SortOrder::None,
-        "ASCEND" => pb::range_request::SortOrder::Ascend,
-        "DESCEND" => pb::range_request::SortOrder::Descend,
+    let order = match get.order.to_uppercase().as_str() {
+        "" => SortOrder::None,
+        "ASCEND" => SortOrder::Ascend,
+        "DESCEND" => SortOrder::Descend,
         _ => return Err(ExitError::feature(format!("bad sort order {}", get.order))),
     };
-    use pb::range_request::SortTarget;
-    let target = match get.sort_by.to_ascii_uppercase().as_str() {
+    let target = match get.sort_by.to_uppercase().as_str() {
         "" | "KEY" => SortTarget::Key,
         "CREATE" => SortTarget::Create,
         "MODIFY" => SortTarget::Mod,
@@ -248,6 +248,9 @@ pub(super) fn range_request(get: Get) -> Result<pb::RangeRequest, ExitError> {
         "VERSION" => SortTarget::Version,
         _ => return Err(ExitError::feature(format!("bad sort target {}", get.sort_by))),
     };
+    // Keys come in this order anyway. Asked to sort, a server may read all of them despite a limit.
+    let is_natural = (target, order) == (SortTarget::Key, SortOrder::Ascend);
+    let order = if is_natural { SortOrder::None } else { order };
     check_bounds("CreateRev", get.min_create_rev, get.max_create_rev)?;
     check_bounds("ModRev", get.min_mod_rev, get.max_mod_rev)?;
     let (key, range_end) = span(&get.words, get.prefix, get.from_key);
@@ -273,7 +276,10 @@ pub(super) fn is_serializable(consistency: &str) -> Result<bool, ExitError> {
     match consistency {
         "l" => Ok(false),
         "s" => Ok(true),
-        other => Err(ExitError::feature(format!("unknown consistency flag {other:?}"))),
+        other => Err(ExitError::feature(format!(
+            "unknown consistency flag {}",
+            quoted(other.as_bytes())
+        ))),
     }
 }
 
@@ -354,9 +360,7 @@ pub(super) async fn compaction(
     let [revision] = compaction.words.as_slice() else {
         return Err(ExitError::arguments("compaction command needs 1 argument"));
     };
-    let revision = revision.parse().map_err(|_| {
-        ExitError::new(format!("strconv.ParseInt: parsing {revision:?}: invalid syntax"))
-    })?;
+    let revision = integer_in(revision, 10)?;
     let request = pb::CompactionRequest { revision, physical: compaction.physical };
     client.short(client.kv().await?.compact(request)).await?;
     print(format!("compacted revision {revision}\n").as_bytes())

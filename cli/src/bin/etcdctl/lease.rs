@@ -8,6 +8,7 @@ use super::session;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
+use keel_tools::command_line::values::integer_in;
 use keel_tools::exit::ExitError;
 use keel_tools::redirects::{is_redirected_stream, is_unsent};
 use keel_tools::stdout::print;
@@ -91,10 +92,7 @@ async fn grant(client: &CtlClient, output: Output, words: &[String]) -> Result<(
     let [ttl] = words else {
         return Err(ExitError::arguments("lease grant command needs TTL argument"));
     };
-    let ttl = ttl.parse().map_err(|_| {
-        let why = format!("strconv.ParseInt: parsing {ttl:?}: invalid syntax");
-        ExitError::arguments(format!("bad TTL ({why})"))
-    })?;
+    let ttl = integer_in(ttl, 10).map_err(|why| ExitError::arguments(why).wrapped("bad TTL"))?;
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
     let granted = client.short(client.lease().await?.lease_grant(request)).await;
     let granted = granted.map_err(|failed| failed.wrapped("failed to grant lease"))?;

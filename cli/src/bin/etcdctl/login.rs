@@ -60,7 +60,7 @@ impl Identity {
     /// The holder of a token.
     pub(super) fn token(token: &str) -> Result<Identity, ExitError> {
         let token = HeaderValue::from_str(token);
-        let failed = |_| ExitError::arguments("--auth-jwt-token contains invalid characters");
+        let failed = |_| ExitError::new("--auth-jwt-token contains invalid characters");
         token.map(Identity::Token).map_err(failed)
     }
 }

@@ -19,6 +19,7 @@ mod exec;
 mod failover;
 mod fields;
 mod global;
+mod input_lines;
 mod interrupt;
 mod json;
 mod key_history;
@@ -53,12 +54,13 @@ mod coverage;
 use args::{CtlArgs, CtlCommand, tree};
 use clap::ValueEnum;
 use client::CtlClient;
+use global::Global;
 use keel_cli::utl::MovedCommand;
 use keel_tools::exit::ExitError;
 use keel_tools::listing::JsonBytes;
 use keel_tools::{command_line, stdout};
 use keel_wire::messages::{API_VERSION, VERSION};
-use output::{Output, OutputFormat};
+use output::Output;
 use shadow::ShadowCommand;
 use snapshot::SnapshotCommand;
 use std::process::ExitCode;
@@ -76,13 +78,13 @@ fn main() -> ExitCode {
         CtlCommand::Options { .. } => stdout::print(args::options().as_bytes()),
         CtlCommand::Completion { ref words } => command_line::complete(tree(), words),
         CtlCommand::Snapshot { command: SnapshotCommand::Restore(restore) } => {
-            offline(MovedCommand::SnapshotRestore(restore), args.global.write_out)
+            offline(MovedCommand::SnapshotRestore(restore), &args.global)
         }
         CtlCommand::Snapshot { command: SnapshotCommand::Status { words } } => {
-            offline(MovedCommand::SnapshotStatus { words }, args.global.write_out)
+            offline(MovedCommand::SnapshotStatus { words }, &args.global)
         }
         CtlCommand::Defrag { data_dir, .. } if !data_dir.is_empty() => {
-            offline(MovedCommand::Defrag { data_dir }, args.global.write_out)
+            offline(MovedCommand::Defrag { data_dir }, &args.global)
         }
         _ => return remote(&matches),
     };
@@ -90,10 +92,10 @@ fn main() -> ExitCode {
 }
 
 /// Runs a command on files. As in etcd 3.5, it reads neither variables nor certificates.
-fn offline(command: MovedCommand, format: OutputFormat) -> Result<(), ExitError> {
+fn offline(command: MovedCommand, global: &Global) -> Result<(), ExitError> {
     #[cfg(unix)]
     keel_host::signals::exit_on_signals()?;
-    let format = format.to_possible_value().expect("each format has a name");
+    let format = global.format()?.to_possible_value().expect("each format has a name");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(command.run(format.get_name()))
 }
@@ -130,7 +132,7 @@ fn version() -> String {
 
 async fn run(args: CtlArgs) -> Result<(), ExitError> {
     let CtlArgs { global, command } = args;
-    let (format, hex) = (global.write_out, global.hex);
+    let (format, hex) = (global.format()?, global.hex);
     let output = Output { format, hex, bytes: JsonBytes::Base64, decode: false };
     let client = CtlClient::new(&global)?;
     match command {

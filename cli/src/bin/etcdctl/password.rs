@@ -1,5 +1,6 @@
 //! Passwords from standard input. On a terminal they are prompted for, and not echoed.
 
+use keel_host::text::invisible_end;
 use keel_tools::exit::ExitError;
 use keel_tools::{go_errors, stdout};
 #[cfg(unix)]
@@ -17,7 +18,7 @@ pub(super) fn ask(prompt: &str) -> Result<String, ExitError> {
     drop(hidden);
     // The end of the typed line was not echoed.
     stdout::print(b"\n")?;
-    Ok(line?.trim().to_owned())
+    Ok(password_in(&line?))
 }
 
 /// Prompts for a password.
@@ -28,7 +29,7 @@ pub(super) fn ask(prompt: &str) -> Result<String, ExitError> {
         true => rpassword::read_password().map_err(|error| unread(&error)),
         false => line(),
     };
-    Ok(line?.trim().to_owned())
+    Ok(password_in(&line?))
 }
 
 /// Prompts for a user's new password, twice.
@@ -48,7 +49,17 @@ pub(super) fn ask_for_new(name: &str) -> Result<String, ExitError> {
 
 /// Reads a password without a prompt. As at the prompt, it may have spaces inside.
 pub(super) fn read() -> Result<String, ExitError> {
-    Ok(line()?.trim().to_owned())
+    Ok(password_in(&line()?))
+}
+
+/// A line without white space at its ends. Other invisible characters stay, as in etcd, such as the
+/// byte-order mark of a file.
+fn password_in(line: &str) -> String {
+    let password = line.trim();
+    if let Some(end) = invisible_end(password) {
+        eprintln!("Warning: an invisible character at the {end} of the password is part of it.");
+    }
+    password.to_owned()
 }
 
 /// Reads a line and not a byte more: what follows may be a value, or another program's input.
@@ -63,7 +74,7 @@ fn line() -> Result<String, ExitError> {
     while stdin.read(&mut byte).map_err(|error| unread(&error))? > 0 && byte != *b"\n" {
         line.extend(byte);
     }
-    String::from_utf8(line).map_err(|error| unread(&io::Error::other(error)))
+    String::from_utf8(line).map_err(|_| unread(&io::Error::other("the password is not UTF-8")))
 }
 
 fn unread(error: &io::Error) -> ExitError {

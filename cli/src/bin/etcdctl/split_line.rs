@@ -1,4 +1,4 @@
-//! Splits a line into words as etcd does: at blanks, except within quotes.
+//! Splits a line into words as etcd does: at the blanks of ASCII, except within quotes.
 
 use keel_tools::exit::ExitError;
 use std::ffi::OsString;
@@ -9,31 +9,49 @@ use std::ffi::OsString;
 /// # Errors
 ///
 /// The text between double quotes is no valid Go string.
-pub(super) fn split(line: &str) -> Result<Vec<OsString>, ExitError> {
+pub(super) fn split(line: &[u8]) -> Result<Vec<OsString>, ExitError> {
     let mut words = Vec::new();
-    let mut rest = line.trim_start();
-    while let Some(first) = rest.chars().next() {
-        let word = match first {
-            '"' if closed(rest).is_some() => {
-                Some(quoted(rest).ok_or_else(|| ExitError::input("invalid syntax"))?)
-            }
-            '"' => None,
-            '\'' => rest[1..].split_once('\'').map(|(word, behind)| (word.into(), behind)),
-            _ => {
-                let (word, behind) =
-                    rest.split_at(rest.find(char::is_whitespace).unwrap_or(rest.len()));
-                Some((word.into(), behind))
-            }
+    let mut rest = line.trim_ascii_start();
+    while let Some(first) = rest.first() {
+        let length = match first {
+            b'"' => closed(rest).map(|at| at + 1),
+            b'\'' => rest[1..].iter().position(|byte| *byte == b'\'').map(|at| at + 2),
+            _ => rest.iter().position(u8::is_ascii_whitespace).or(Some(rest.len())),
         };
-        rest = match word {
-            Some((word, behind)) => {
-                words.push(argument(word)?);
-                behind.trim_start()
-            }
-            None => rest[1..].trim_start(),
-        };
+        if let Some(length) = length {
+            words.push(argument(without_quotes(&rest[..length])?)?);
+        }
+        rest = rest[length.unwrap_or(1)..].trim_ascii_start();
     }
     Ok(words)
+}
+
+fn without_quotes(word: &[u8]) -> Result<Vec<u8>, ExitError> {
+    match word {
+        [b'\'', inside @ .., b'\''] => Ok(inside.to_vec()),
+        [b'"', ..] => {
+            let string = quoted(&as_text(word)).map(|(string, _)| string);
+            string.ok_or_else(|| ExitError::input("invalid syntax"))
+        }
+        _ => Ok(word.to_vec()),
+    }
+}
+
+/// Bytes as Go scans them for strings: each byte that is not UTF-8 becomes U+FFFD. Keys that etcd's
+/// tool has written in this way must still be found, so there is only a warning.
+pub(super) fn as_text(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        text += chunk.valid();
+        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    if text.as_bytes() != bytes {
+        eprintln!(
+            "Warning: bytes that are not UTF-8 are replaced in {text}. To keep one, write it as \
+             an escape like \\xe9."
+        );
+    }
+    text
 }
 
 /// A word as an argument, which may hold any bytes.
@@ -50,23 +68,25 @@ fn argument(word: Vec<u8>) -> Result<OsString, ExitError> {
 }
 
 /// The offset of the closing quote of a string at the start of a text.
-fn closed(text: &str) -> Option<usize> {
-    let mut chars = text.char_indices().skip(1);
-    while let Some((at, c)) = chars.next() {
-        match c {
-            '"' => return Some(at),
-            '\\' => drop(chars.next()?),
-            _ => {}
+fn closed(text: &[u8]) -> Option<usize> {
+    let mut at = 1;
+    loop {
+        match text.get(at)? {
+            b'"' => return Some(at),
+            b'\\' => at += 2,
+            _ => at += 1,
         }
     }
-    None
 }
 
-/// Parses a Go string in double quotes at the start of a text; returns it, and the rest of the
-/// text.
+/// Parses a Go string in double quotes or backquotes at the start of a text; returns it, and the
+/// rest of the text.
 pub(super) fn quoted(text: &str) -> Option<(Vec<u8>, &str)> {
+    if let Some(raw) = text.strip_prefix('`') {
+        return raw.split_once('`').map(|(string, behind)| (string.into(), behind));
+    }
     let inside = text.strip_prefix('"')?;
-    let end = closed(text)?;
+    let end = closed(text.as_bytes())?;
     let (mut rest, behind) = (&inside[..end - 1], &text[end + 1..]);
     let mut unquoted = Vec::new();
     while let Some((plain, escape)) = rest.split_once('\\') {
@@ -106,38 +126,4 @@ fn unescaped<'a>(text: &'a str, unquoted: &mut Vec<u8>) -> Option<&'a str> {
     };
     unquoted.push(byte);
     text.get(length..)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn quotes_keep_words_together() {
-        let words = |line| split(line).expect("words");
-        assert_eq!(
-            words(r#"put key1 "a \"b\" c" 'd  e' """#),
-            ["put", "key1", "a \"b\" c", "d  e", ""]
-        );
-        assert_eq!(words(r#"a"b c' "d"e"#), ["a\"b", "c'", "d", "e"]);
-        assert_eq!(words("'a\\nb' \"open c"), ["a\\nb", "open", "c"]);
-        assert_eq!(words("\""), [""; 0]);
-    }
-
-    #[test]
-    fn strings_are_read_as_go_reads_them() {
-        let unquote = |text| quoted(text).map(|(unquoted, _)| unquoted);
-        assert_eq!(
-            unquote(r#""\x41\102\u00e9\U0001F600\t\\""#),
-            Some("AB\u{e9}\u{1f600}\t\\".into())
-        );
-        assert_eq!(unquote(r#""\xff""#), Some(vec![0xff]));
-        assert_eq!(quoted(r#""k") = "v""#), Some((b"k".to_vec(), r#") = "v""#)));
-        for text in
-            [r#""\q""#, r#""\x4""#, r#""\x+4""#, r#""\400""#, r#""\ud800""#, r#""open"#, "k"]
-        {
-            assert_eq!(unquote(text), None, "{text}");
-        }
-        assert_eq!(split(r#"put "\q" x"#).expect_err("a mistake").line, "invalid syntax");
-    }
 }

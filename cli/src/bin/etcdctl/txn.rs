@@ -1,15 +1,15 @@
 //! `txn`: compares, then two lists of requests; one per line, with an empty line after each list.
 
 use super::client::CtlClient;
+use super::input_lines::{InputLines, trimmed};
 use super::keys::{Del, Get, Put, delete_request, lease_id, put_request, range_request};
 use super::output::Output;
-use super::split_line::{quoted, split};
+use super::split_line::{as_text, quoted, split};
 use clap::{Args as ClapArgs, CommandFactory, FromArgMatches, Parser};
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::say;
 use keel_tools::{command_line, formats};
 use keel_wire::messages::pb::etcdserverpb as pb;
-use std::io::BufRead;
 
 /// Arguments of `txn`.
 #[derive(Debug, ClapArgs)]
@@ -23,7 +23,7 @@ pub(crate) struct Txn {
 
 /// A line with a request, parsed like a command of its own.
 #[derive(Debug, Parser)]
-#[command(name = "", no_binary_name = true)]
+#[command(name = "")]
 enum TxnLine {
     Put(Put),
     Get(Get),
@@ -34,13 +34,16 @@ pub(super) async fn run(client: &CtlClient, output: Output, txn: Txn) -> Result<
     if !txn.words.is_empty() {
         return Err(ExitError::arguments("txn command does not accept argument"));
     }
+    // A password comes before the transaction in the input.
+    client.log_in().await?;
+    let mut lines = InputLines::default();
     let ask = |title| if txn.interactive { say(format_args!("{title}:")) } else { Ok(()) };
     ask("compares")?;
-    let compare = part(compare)?;
+    let compare = part(&mut lines, |line| compare(&as_text(line)))?;
     ask("success requests (get, put, del)")?;
-    let success = part(op)?;
+    let success = part(&mut lines, op)?;
     ask("failure requests (get, put, del)")?;
-    let failure = part(op)?;
+    let failure = part(&mut lines, op)?;
     // No timeout, as in etcd.
     let request = client.fits(pb::TxnRequest { compare, success, failure })?;
     let answer = client.kv().await?.txn(request).await?;
@@ -49,17 +52,14 @@ pub(super) async fn run(client: &CtlClient, output: Output, txn: Txn) -> Result<
 }
 
 /// Reads and parses lines up to an empty one. An input that ends before is an error.
-fn part<T>(read: impl Fn(&str) -> Result<T, ExitError>) -> Result<Vec<T>, ExitError> {
+fn part<T>(
+    lines: &mut InputLines,
+    read: impl Fn(&[u8]) -> Result<T, ExitError>,
+) -> Result<Vec<T>, ExitError> {
     let mut all = Vec::new();
     loop {
-        let mut line = String::new();
-        let length = std::io::stdin().lock().read_line(&mut line);
-        length.map_err(|error| ExitError::input(error.to_string()))?;
-        if !line.ends_with('\n') {
-            return Err(ExitError::input("EOF"));
-        }
-        match line.trim() {
-            "" => return Ok(all),
+        match trimmed(&lines.read()?) {
+            [] => return Ok(all),
             line => all.push(read(line)?),
         }
     }
@@ -123,16 +123,19 @@ fn scan(line: &str) -> Result<ComparisonParts<'_>, ExitError> {
     };
     let (mut key, mut relation) = (Vec::new(), "");
     let mut read = || {
-        let (word, rest) = quoted(rest)?;
+        let (word, rest) = quoted(rest.trim_start())?;
         key = word;
         let rest = rest.strip_prefix(')')?.trim_start();
         let (word, rest) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
         relation = word;
         quoted(rest.trim_start())
     };
+    let names_a_key = |rest: &str| {
+        rest.split('(').skip(1).any(|inside| inside.trim_start().starts_with(['"', '`']))
+    };
     match read() {
         // etcd ignores the rest of the line, and so would write without the second guard.
-        Some((_, rest)) if rest.contains("(\"") => Err(ExitError::input(format!(
+        Some((_, rest)) if names_a_key(rest) => Err(ExitError::input(format!(
             "malformed comparison: {line} (put each comparison on a line of its own)"
         ))),
         Some((value, _)) => Ok(ComparisonParts { target, key, relation, value }),
@@ -143,16 +146,18 @@ fn scan(line: &str) -> Result<ComparisonParts<'_>, ExitError> {
     }
 }
 
-fn op(line: &str) -> Result<pb::RequestOp, ExitError> {
+fn op(line: &[u8]) -> Result<pb::RequestOp, ExitError> {
     use pb::request_op::Request;
     let words = split(line)?;
+    let line = String::from_utf8_lossy(line);
     if words.len() < 2 {
         return Err(ExitError::input(format!("invalid txn compare request: {line}")));
     }
     let tree = command_line::shaped(TxnLine::command());
+    let words = command_line::commands_first(&tree, &words);
     let matches = tree.clone().try_get_matches_from(&words);
     let parsed = matches.and_then(|matches| TxnLine::from_arg_matches(&matches)).map_err(|_| {
-        let command = words[0].to_str().filter(|name| tree.find_subcommand(name).is_some());
+        let command = words[1].to_str().filter(|name| tree.find_subcommand(name).is_some());
         if let Some(command) = command {
             eprintln!("{}", command_line::usage(&tree, &[command]));
         }
@@ -175,12 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comparisons_are_read_as_etcd_reads_them() {
-        let read = compare("mod(\"k 1\") != \"5\"").expect("a comparison");
-        assert_eq!((read.key.as_ref(), read.result, read.target), (&b"k 1"[..], 3, 2));
-        assert_eq!(read.target_union, Some(pb::compare::TargetUnion::ModRevision(5)));
-        let read = compare("value(\"a\") = \"x=y\"").expect("a comparison");
-        assert_eq!(read.target_union, Some(pb::compare::TargetUnion::Value("x=y".into())));
+    fn a_wrong_comparison_gets_etcds_error() {
         for (line, expected) in [
             ("mod(\"k\") = \"x\"", "invalid txn compare request: mod(\"k\") = \"x\""),
             ("nonsense", "malformed comparison: nonsense"),

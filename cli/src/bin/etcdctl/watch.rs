@@ -2,6 +2,7 @@
 
 use super::client::CtlClient;
 use super::exec;
+use super::input_lines::InputLines;
 use super::keys::span;
 use super::output::Output;
 use super::split_line::split;
@@ -13,6 +14,7 @@ use keel_tools::exit::ExitError;
 use keel_tools::formats::quoted;
 use keel_tools::stdout::print;
 use keel_wire::messages::pb::etcdserverpb as pb;
+use std::borrow::Cow;
 use std::ffi::OsString;
 use tokio::sync::mpsc;
 
@@ -205,8 +207,11 @@ impl WatchSession {
         let (sender, mut lines) = mpsc::unbounded_channel();
         // A thread of its own, because reads from standard input block.
         std::thread::spawn(move || {
-            for line in std::io::stdin().lines().map_while(Result::ok) {
-                if sender.send(line).is_err() {
+            let mut input = InputLines::default();
+            loop {
+                let line = input.read();
+                let is_last = line.is_err();
+                if sender.send(line).is_err() || is_last {
                     return;
                 }
             }
@@ -217,23 +222,23 @@ impl WatchSession {
                 update = self.watcher.next() => {
                     self.on_update(update).await?;
                 }
-                line = lines.recv() => match line {
-                    Some(line) => self.follow(&line),
-                    None => return Err(ExitError::input("error reading watch request line: EOF")),
-                },
+                Some(line) = lines.recv() => {
+                    let unread = |failed: ExitError| failed.behind("error reading watch request line");
+                    self.follow(&line.map_err(unread)?);
+                }
             }
         }
     }
 
     /// Follows one line. An invalid one is reported and skipped: the other watches go on, which in
     /// etcd some mistakes end.
-    fn follow(&mut self, line: &str) {
+    fn follow(&mut self, line: &[u8]) {
         if let Err(failed) = self.obey(line) {
-            eprintln!("Invalid command {line} ({})", failed.line);
+            eprintln!("Invalid command {} ({})", shown(line), failed.line);
         }
     }
 
-    fn obey(&mut self, line: &str) -> Result<(), ExitError> {
+    fn obey(&mut self, line: &[u8]) -> Result<(), ExitError> {
         let words = split(line)?;
         match words.first().map(|word| word.as_encoded_bytes()) {
             Some(b"watch") if words.len() < 2 && self.env.key.is_none() => {
@@ -246,10 +251,15 @@ impl WatchSession {
             }
             Some(b"progress") => self.watcher.progress(),
             Some(_) => return Err(ExitError::arguments("only support watch")),
-            None => eprintln!("Invalid command: {line} (watch and progress supported)"),
+            None => eprintln!("Invalid command: {} (watch and progress supported)", shown(line)),
         }
         Ok(())
     }
+}
+
+/// A line for a message. After a carriage return, the rest of the message would overwrite it.
+fn shown(line: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(line))
 }
 
 /// A watch request from standard input.

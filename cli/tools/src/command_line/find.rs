@@ -1,7 +1,9 @@
 //! Finds the command that a line names, as cobra does: flags may stand anywhere, also before the
 //! command, and a flag's value is never taken for a command.
 
-use clap::{Arg, ArgMatches, Command, Error, value_parser};
+use super::{HELP, help_flag};
+use clap::error::ErrorKind;
+use clap::{Arg, ArgAction, ArgMatches, Command, Error, value_parser};
 use std::ffi::OsString;
 
 /// The id of the arguments that are no flags.
@@ -117,16 +119,20 @@ impl<'a> Found<'a> {
     }
 
     /// Parses the flags and arguments without running the command: it may have subcommands, and
-    /// required flags may be missing.
+    /// required flags may be missing. As in cobra, only a line without a mistake asks for help:
+    /// `-hex` is no `-h`.
     pub(super) fn parse_rest(&self) -> Result<ArgMatches, Error> {
         let words = Arg::new(WORDS).num_args(0..).value_parser(value_parser!(OsString));
+        let flags = self.own().chain(self.inherited()).filter(|flag| flag.get_id() != HELP);
         let parser = Command::new("rest")
             .no_binary_name(true)
             .disable_help_flag(true)
             .args_override_self(true)
-            .args(self.own().chain(self.inherited()).map(|flag| flag.clone().required(false)))
+            .args(flags.map(|flag| flag.clone().required(false)))
+            .arg(help_flag().action(ArgAction::SetTrue))
             .arg(words);
-        parser.try_get_matches_from(&self.rest)
+        let matches = parser.try_get_matches_from(&self.rest)?;
+        if matches.get_flag(HELP) { Err(Error::new(ErrorKind::DisplayHelp)) } else { Ok(matches) }
     }
 }
 
@@ -140,7 +146,6 @@ pub(super) fn needs_value(flag: &Arg) -> bool {
 mod tests {
     use super::*;
     use crate::command_line::tools::ETCDCTL;
-    use clap::ArgAction;
 
     /// Some commands of etcdctl and etcdutl.
     fn tool() -> Command {

@@ -16,7 +16,10 @@ const BAD_FEATURE: u8 = 4;
 /// Prints help, or what is wrong with a command's flags and arguments.
 pub(super) fn report(found: &Found<'_>, error: &Error) -> ExitCode {
     match error.kind() {
-        ErrorKind::DisplayHelp => help(found),
+        ErrorKind::DisplayHelp => match found.parse_rest() {
+            Err(later) if later.kind() != ErrorKind::DisplayHelp => report(found, &later),
+            _ => help(found),
+        },
         ErrorKind::InvalidValue if !named(error, ContextKind::InvalidValue).is_empty() => {
             // Only the output format has a list of allowed values.
             eprintln!("Error: unsupported output format");

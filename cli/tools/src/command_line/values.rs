@@ -1,6 +1,8 @@
 //! Parses flag values as Go does, with its error messages.
 
 use crate::duration;
+use crate::formats::quoted;
+use std::num::IntErrorKind;
 use std::time::Duration;
 
 /// Go's `strconv.ParseBool`.
@@ -8,7 +10,7 @@ pub fn boolean(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(format!("strconv.ParseBool: parsing {text:?}: invalid syntax")),
+        _ => Err(refusal("ParseBool", text, "invalid syntax")),
     }
 }
 
@@ -18,16 +20,31 @@ pub fn integer(text: &str) -> Result<i64, String> {
         Some(digits) => (-1, digits),
         None => (1, text.strip_prefix('+').unwrap_or(text)),
     };
-    let why = |why| format!("strconv.ParseInt: parsing {text:?}: {why}");
+    let why = |why| refusal("ParseInt", text, why);
     let value = number(digits).map_err(why)?;
     i64::try_from(sign * value).map_err(|_| why("value out of range"))
 }
 
+/// Go's `strconv.ParseInt` with a given base.
+#[doc(hidden)]
+pub fn integer_in(text: &str, radix: u32) -> Result<i64, String> {
+    i64::from_str_radix(text, radix).map_err(|error| match error.kind() {
+        IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => {
+            refusal("ParseInt", text, "value out of range")
+        }
+        _ => refusal("ParseInt", text, "invalid syntax"),
+    })
+}
+
 /// Go's `strconv.ParseUint` with base 0.
 pub fn unsigned(text: &str) -> Result<u64, String> {
-    let why = |why| format!("strconv.ParseUint: parsing {text:?}: {why}");
+    let why = |why| refusal("ParseUint", text, why);
     let value = number(text).map_err(why)?;
     u64::try_from(value).map_err(|_| why("value out of range"))
+}
+
+fn refusal(function: &str, text: &str, why: &str) -> String {
+    format!("strconv.{function}: parsing {}: {why}", quoted(text.as_bytes()))
 }
 
 /// Digits in any base (`10`, `0x1f`, `0o17`, `017`, `0b11`), with underscores between them.
@@ -50,12 +67,16 @@ fn number(digits: &str) -> Result<i128, &'static str> {
     i128::from_str_radix(digits, radix).map_err(|_| "value out of range")
 }
 
+/// What [`duration()`] makes of a negative duration.
+#[doc(hidden)]
+pub const NEGATIVE: Duration = Duration::from_nanos(1);
+
 /// Go's `time.ParseDuration`. A negative duration becomes the shortest positive one, which is over
 /// at once: zero can mean forever.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let below_zero = text.strip_prefix('-').filter(|rest| !rest.starts_with('+'));
     let span = duration::parse(below_zero.unwrap_or(text)).map(|span| match below_zero {
-        Some(_) if !span.is_zero() => Duration::from_nanos(1),
+        Some(_) if !span.is_zero() => NEGATIVE,
         _ => span,
     });
     span.ok_or_else(|| match text.parse::<f64>() {

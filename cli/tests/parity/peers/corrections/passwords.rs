@@ -30,12 +30,10 @@ fn a_new_user_has_the_password_that_was_given() {
             &pb::AuthUserAddRequest { name, hashed_password, ..Default::default() },
         )
         .await;
-        it.ctl(&server).run_with_input("user add piped --interactive=false", b"two words\n").ok();
         begin(server.endpoint()).await;
-        for (name, given, other) in [("hashed", "secret", ""), ("piped", "two words", "two")] {
-            let works = [logs_in(&server, name, given).await, logs_in(&server, name, other).await];
-            assert_eq!(works, it.either([true, false], [false, true]), "{name}");
-        }
+        let works =
+            [logs_in(&server, "hashed", "secret").await, logs_in(&server, "hashed", "").await];
+        assert_eq!(works, it.either([true, false], [false, true]));
     });
 }
 

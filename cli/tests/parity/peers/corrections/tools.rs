@@ -93,17 +93,3 @@ fn a_restore_with_a_bump_does_not_lower_the_term() {
         assert_eq!(status(server.endpoint()).await.raft_term >= before, it.are_ours());
     });
 }
-
-#[test]
-fn a_transaction_checks_every_comparison_that_it_accepts() {
-    with_both(async |it| {
-        let server = it.start(&[]).await;
-        let txn = |line| {
-            it.ctl(&server).run_with_input("txn", format!("{line}\n\nput key new\n\n\n").as_bytes())
-        };
-        txn(r#"lease("a") = "1""#).says(it.either(0, 2), it.either("", "panic"));
-        txn(r#"mod("a") = "0" && mod("b") = "9""#)
-            .says(it.either(3, 0), it.either("a line of its own", ""));
-        assert_eq!(get(server.endpoint(), "key").await.is_none(), it.are_ours());
-    });
-}

@@ -10,6 +10,10 @@
 //!
 //! `RECORD=<folder with etcd, etcdctl and etcdutl> .ci/suites lines` writes the
 //! lines `etcd:` again, from etcd 3.7.5.
+//!
+//! These examples check the messages. [`generated`] checks what etcdctl does with what it accepts.
+
+mod generated;
 
 use keel_testing::files::{self, temp_dir};
 use keel_testing::ours;
