@@ -5,6 +5,7 @@ use super::input_lines::{InputLines, trimmed};
 use super::keys::{Del, Get, Put, delete_request, lease_id, put_request, range_request};
 use super::output::Output;
 use super::split_line::{as_text, quoted, split};
+use clap::error::ErrorKind;
 use clap::{Args as ClapArgs, CommandFactory, FromArgMatches, Parser};
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::say;
@@ -156,13 +157,19 @@ fn op(line: &[u8]) -> Result<pb::RequestOp, ExitError> {
     let tree = command_line::shaped(TxnLine::command());
     let words = command_line::commands_first(&tree, &words);
     let matches = tree.clone().try_get_matches_from(&words);
-    let parsed = matches.and_then(|matches| TxnLine::from_arg_matches(&matches)).map_err(|_| {
-        let command = words[1].to_str().filter(|name| tree.find_subcommand(name).is_some());
-        if let Some(command) = command {
-            eprintln!("{}", command_line::usage(&tree, &[command]));
-        }
-        ExitError::input(format!("invalid txn request: {line}"))
-    })?;
+    let parsed =
+        matches.and_then(|matches| TxnLine::from_arg_matches(&matches)).map_err(|error| {
+            if error.kind() == ErrorKind::InvalidUtf8 {
+                return ExitError::input(format!(
+                    "invalid txn request: {line} (a flag's value is not UTF-8)"
+                ));
+            }
+            let command = words[1].to_str().filter(|name| tree.find_subcommand(name).is_some());
+            if let Some(command) = command {
+                eprintln!("{}", command_line::usage(&tree, &[command]));
+            }
+            ExitError::input(format!("invalid txn request: {line}"))
+        })?;
     let request = match parsed {
         TxnLine::Put(put) => Request::RequestPut(put_request(put, false)?),
         // The flag is about the output, which is the transaction's.

@@ -2,6 +2,7 @@
 //! same list.
 
 use super::inputs::{Input, LAST_WATCH};
+use super::recorder::HANDSHAKE;
 use super::typist::BYTE_ORDER_MARK;
 use super::{Outcome, run};
 use keel_testing::{block_on, files, program, releases};
@@ -34,7 +35,8 @@ const DIFFERENCES: &[Difference] = &[
         example: ("user add ann --interactive=false", b"caf\xe9\n"),
         explains: |it| {
             let says = it.keel.says(&["invalid UTF-8", "is not UTF-8"]) && it.keel.fails();
-            says && it.texts().any(|text| str::from_utf8(text).is_err())
+            let has_escape = it.has_input(&[r"\xff", r"\xE9"]);
+            says && (has_escape || it.texts().any(|text| str::from_utf8(text).is_err()))
         },
     },
     Difference {
@@ -54,11 +56,13 @@ const DIFFERENCES: &[Difference] = &[
         },
     },
     Difference {
-        sentence: "No compare crashes `txn`",
+        sentence: "No line crashes or hangs `txn`",
         example: ("txn", b"lease(\"a\") = \"1f\"\n\n\n\n"),
         explains: |it| {
             let has_crashed = it.etcd.refuses(2, "panic: ") && it.has_word("txn");
+            let hangs = it.etcd.has_only_shown_help() && it.etcd.code.is_none();
             has_crashed && (it.keel.has_sent("Some(Lease(") || it.keel.fails())
+                || hangs && it.keel.refuses(3, "invalid txn request")
         },
     },
     Difference {
@@ -86,12 +90,19 @@ const DIFFERENCES: &[Difference] = &[
     },
     // etcd refuses too, or alone.
     Difference {
-        sentence: "Global flags and their variables are checked first",
+        sentence: "Mistakes are found in another order",
         example: ("get -w bogus", b""),
         explains: |it| {
-            let errors =
-                ["conflicting env", "output format", "empty string is passed", "no such file"];
+            let errors = [
+                "conflicting env",
+                "unsupported output format",
+                "empty string is passed",
+                "no such file",
+            ];
+            let has_user = it.has_word("user") || it.has_variable("ETCDCTL_USER");
+            let logs_in_first = has_user && it.etcd.has_sent(HANDSHAKE);
             it.etcd.fails() && it.keel.fails() && it.keel.says(&errors)
+                || logs_in_first && it.keel.refuses(128, "")
         },
     },
     Difference {
@@ -209,7 +220,7 @@ impl Outcome {
 
     fn has_only_shown_help(&self) -> bool {
         let is_help = String::from_utf8_lossy(&self.stdout).contains("Usage");
-        self.calls.is_empty() && self.code == Some(0) && is_help
+        self.calls.is_empty() && !self.fails() && is_help
     }
 }
 

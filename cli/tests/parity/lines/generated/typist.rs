@@ -124,7 +124,7 @@ pub(super) struct Typist {
 impl Typist {
     pub(super) fn new(seed: u64, generator: &str) -> Typist {
         let mut random = Random::stream(seed, generator);
-        let oddity = *random.pick(&[10, 30, 60, 150]);
+        let oddity = *random.pick(&[5, 15, 50, 150]);
         let line_end = *random.pick(&["\n", "\n", "\r\n"]);
         Typist { random, oddity, line_end }
     }
@@ -158,7 +158,7 @@ impl Typist {
             Kind::Timeout => (TIMEOUTS, ODD_TIMEOUTS),
             Kind::OneOf(words) => (words, words),
         };
-        let words = if self.one_in(5) { odd } else { usual };
+        let words = if self.random.happens(3 * self.oddity) { odd } else { usual };
         let word = self.any(words);
         self.blemished(word)
     }
@@ -206,10 +206,12 @@ impl Typist {
 
     /// A word in a line of standard input, where no shell has taken care of its quotes.
     pub(super) fn quoted(&mut self, word: &[u8]) -> Word {
+        let needs_quotes = word.is_empty() || word.iter().any(u8::is_ascii_whitespace);
         match self.random.below(8) {
             0..2 => self.in_double_quotes(word),
             2 => [b"'", word, b"'"].concat(),
             3 if self.slips() => [&self.any(&["\"", "'", "`"]), word].concat(),
+            _ if needs_quotes && !self.slips() => self.in_double_quotes(word),
             _ => word.to_vec(),
         }
     }
