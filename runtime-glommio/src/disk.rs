@@ -188,7 +188,7 @@ impl CommitTask {
     }
 
     fn complete(&mut self, plan: u64, result: Result<(), DiskFailure>) -> Option<()> {
-        self.has_failed |= result.as_ref().is_err_and(DiskFailure::ends_lane);
+        self.has_failed |= result.as_ref().is_err_and(DiskFailure::may_have_lost_data);
         self.report.send(Completion { plan, lane: Lane::Log, result }).ok()
     }
 

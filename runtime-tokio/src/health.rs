@@ -3,7 +3,7 @@
 use crate::clock::Clock;
 use crate::net::{TcpNet, TokioHost};
 use keel_host::connect::connect_to_url;
-use keel_host::tls::{HTTP2, go_error_text};
+use keel_host::tls::{HTTP2, is_alert};
 use keel_host::{Failure, Time, http1};
 use keel_process::executor;
 use keel_server::config::{Listen, ListenAddress};
@@ -41,7 +41,7 @@ pub fn ask_ready(config: Config) -> Result<(), Failure> {
         match ask.await {
             // It wants another certificate than this check has. But it answers the handshake of a
             // gRPC client, in whichever way, only once it is ready.
-            Err(error) if go_error_text(&error).starts_with("remote error: ") => {
+            Err(error) if is_alert(&error) => {
                 let handshake = connect_to_url(&host, &url, Some(HTTP2));
                 Ok(host.clock.within(READY_TIMEOUT, handshake).await.map(drop)?)
             }

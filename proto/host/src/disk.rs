@@ -114,6 +114,11 @@ pub struct DiskFailure {
     pub source: io::Error,
 }
 
+/// The system's error for a new file that has found no space, before anything was written to it.
+#[derive(Debug, Error)]
+#[error(transparent)]
+struct NoRoomForFile(io::Error);
+
 impl From<DiskFailure> for Failure {
     fn from(failure: DiskFailure) -> Failure {
         Failure::new(failure.to_string())
@@ -148,11 +153,23 @@ impl DiskFailure {
         matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
-    /// Whether data may be lost, so that nothing later in the lane may succeed. None is if a
-    /// [`DiskOp::Allocate`] has found no space.
+    /// The failure of a [`DiskOp::Allocate`]. If it has found no space, the member goes on without the file.
+    #[doc(hidden)]
     #[must_use]
-    pub fn ends_lane(&self) -> bool {
-        self.action != "allocate" || !self.is_out_of_space()
+    pub fn of_allocation(path: String, source: io::Error) -> DiskFailure {
+        let failure = DiskFailure { action: "allocate", path, source };
+        if !failure.is_out_of_space() {
+            return failure;
+        }
+        let source = io::Error::new(failure.source.kind(), NoRoomForFile(failure.source));
+        DiskFailure { source, ..failure }
+    }
+
+    /// Whether data may be lost, so that nothing later in the lane may succeed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_have_lost_data(&self) -> bool {
+        !self.source.get_ref().is_some_and(|cause| cause.is::<NoRoomForFile>())
     }
 
     /// What the operator can do.

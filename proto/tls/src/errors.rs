@@ -21,10 +21,20 @@ pub fn go_error_text(error: &io::Error) -> String {
 /// The text of a TLS error, if it is one: such as a rejected certificate, which no retry will mend.
 /// A server may report it only after the handshake, so it can be the source of other errors.
 pub fn handshake_error_text(error: &io::Error) -> Option<String> {
+    tls_error(error).map(tls_error_text)
+}
+
+/// Whether the other side has ended a connection with an alert, as it does if it refuses a certificate.
+#[must_use]
+pub fn is_alert(error: &io::Error) -> bool {
+    matches!(tls_error(error), Some(Error::AlertReceived(_)))
+}
+
+fn tls_error(error: &io::Error) -> Option<&Error> {
     let mut next = error.get_ref().map(|cause| cause as &(dyn StdError + 'static));
     while let Some(cause) = next {
         if let Some(found) = cause.downcast_ref::<Error>() {
-            return Some(tls_error_text(found));
+            return Some(found);
         }
         next = match cause.downcast_ref::<io::Error>() {
             Some(error) => error.get_ref().map(|cause| cause as _),

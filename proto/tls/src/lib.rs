@@ -49,6 +49,8 @@ pub use connect::HTTP2;
 pub use errors::go_error_text;
 pub use errors::handshake_error_text;
 #[doc(hidden)]
+pub use errors::is_alert;
+#[doc(hidden)]
 pub use expiry::Expiries;
 pub use files::{CertificateSource, CertifiedPair};
 pub use stream::Stream;

@@ -3,7 +3,7 @@
 use super::connect::Dialer;
 use super::failover::FailoverChannel;
 use super::global::Global;
-use super::login::{AuthenticatedChannel, Identity};
+use super::login::{AuthenticatedChannel, Identity, LoginError};
 use bytes::Bytes;
 use hyper::{HeaderMap, Method, StatusCode};
 use keel_host::http1;
@@ -197,6 +197,11 @@ impl CtlClient {
 
     /// Logs in on the first call.
     pub(super) async fn log_in(&self) -> Result<AuthenticatedChannel, ExitError> {
+        self.try_log_in().await.map_err(|failed| failed.error)
+    }
+
+    /// [`log_in`](CtlClient::log_in), with an error that tells a timeout from a refusal.
+    pub(super) async fn try_log_in(&self) -> Result<AuthenticatedChannel, LoginError> {
         let log_in =
             || AuthenticatedChannel::log_in(self.channel.clone(), self.identity.clone(), self.dial);
         let mut channel = self.caller.get_or_try_init(log_in).await?.clone();

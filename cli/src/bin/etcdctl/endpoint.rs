@@ -169,15 +169,11 @@ async fn status(client: &CtlClient, output: Output) -> Result<(), ExitError> {
     let mut failed = false;
     for endpoint in &client.endpoints {
         let only = client.only(endpoint)?;
-        let asked = match only.log_in().await {
+        let asked = match only.try_log_in().await {
             Ok(_) => MemberHealth::ask(&only).await,
             // A sick member must not hide the others.
-            Err(error)
-                if client.endpoints.len() > 1 && error.line.contains("deadline exceeded") =>
-            {
-                Err(error)
-            }
-            Err(error) => return Err(error),
+            Err(failed) if client.endpoints.len() > 1 && failed.is_timeout => Err(failed.error),
+            Err(failed) => return Err(failed.error),
         };
         match asked {
             Ok(mut health) => {

@@ -13,11 +13,11 @@ use pb::auth_client::AuthClient;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::request::Parts;
 use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::codegen::{BoxFuture, Service, StdError};
+use tonic::{Code, Status};
 
 /// How a client authenticates.
 #[derive(Clone, Debug)]
@@ -92,6 +92,30 @@ pub(super) struct AuthenticatedChannel {
     pub(super) is_observer: bool,
 }
 
+/// Why a login has failed.
+#[derive(Debug)]
+pub(super) struct LoginError {
+    pub(super) error: ExitError,
+    /// Whether the member has not answered in time, so that another one may.
+    pub(super) is_timeout: bool,
+}
+
+impl From<ExitError> for LoginError {
+    fn from(error: ExitError) -> LoginError {
+        LoginError { error, is_timeout: false }
+    }
+}
+
+impl From<Status> for LoginError {
+    fn from(status: Status) -> LoginError {
+        let is_timeout = matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled)
+            || status.message() == TIMED_OUT;
+        LoginError { error: ExitError::from(status).with_code(2), is_timeout }
+    }
+}
+
+/// The server's error at a deadline, which older versions of etcd send without its code.
+const TIMED_OUT: &str = "context deadline exceeded";
 /// The server's error while authentication is disabled.
 const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 /// The server's errors for an unknown token and for a missing one.
@@ -108,7 +132,7 @@ impl AuthenticatedChannel {
         channel: FailoverChannel,
         identity: Identity,
         limit: Duration,
-    ) -> Result<AuthenticatedChannel, ExitError> {
+    ) -> Result<AuthenticatedChannel, LoginError> {
         let (login, token) = match identity {
             Identity::Nobody => (None, None),
             Identity::User(user) => (user.login()?, None),
@@ -118,8 +142,8 @@ impl AuthenticatedChannel {
         let caller = AuthenticatedChannel { channel, login, token, is_observer: false };
         match tokio::time::timeout(limit, caller.renew()).await {
             Ok(Ok(())) => Ok(caller),
-            Ok(Err(status)) => Err(ExitError::from(status).with_code(2)),
-            Err(_) => Err(ExitError::connection("context deadline exceeded")),
+            Ok(Err(status)) => Err(status.into()),
+            Err(_) => Err(Status::deadline_exceeded("").into()),
         }
     }
 

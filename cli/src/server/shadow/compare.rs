@@ -166,7 +166,9 @@ impl Trial {
 
 fn unless_compacted<T>(response: Result<T, Status>) -> Result<Option<T>, Status> {
     match response {
-        Err(status) if status.message().ends_with("has been compacted") => Ok(None),
+        Err(status) if status.message() == refusal::status(Refusal::Compacted).message() => {
+            Ok(None)
+        }
         response => response.map(Some),
     }
 }

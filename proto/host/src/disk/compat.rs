@@ -397,6 +397,21 @@ pub async fn carry_out<D: Disk>(disk: &mut D, planner: &mut Planner) -> Result<(
     storage::carry_out(&mut Released(disk), planner).await
 }
 
+impl DiskFailure {
+    /// Whether data may be lost, so that nothing later in the lane may succeed. None is if a
+    /// [`DiskOp::Allocate`](keel_core::disk::DiskOp::Allocate) has found no space, which a [`Disk`] reports with the
+    /// action `allocate`.
+    #[must_use]
+    pub fn ends_lane(&self) -> bool {
+        self.action != "allocate" || !self.is_out_of_space()
+    }
+
+    /// A failure that a [`Disk`] has reported, as a [`Storage`] reports it.
+    fn of_released_disk(self) -> DiskFailure {
+        if self.ends_lane() { self } else { DiskFailure::of_allocation(self.path, self.source) }
+    }
+}
+
 /// The storage of a server that was given this disk.
 #[doc(hidden)]
 pub fn into_storage<D: Disk>(disk: D) -> Box<dyn Storage> {
@@ -446,7 +461,11 @@ impl<P: DerefMut<Target: Disk + Sized>> storage::Disk for Released<P> {
     }
 
     fn done(&mut self) -> NextCompletion<'_> {
-        Box::pin(self.0.done())
+        let done = self.0.done();
+        Box::pin(async move {
+            let done = done.await;
+            Completion { result: done.result.map_err(DiskFailure::of_released_disk), ..done }
+        })
     }
 
     fn writes_on_submit(&self) -> bool {
@@ -540,5 +559,28 @@ impl<P: DerefMut<Target: Disk + Sized>> StartRecord for Released<P> {
 impl<P: DerefMut<Target: Disk + Sized>> Failpoints for Released<P> {
     fn before_transition(&mut self, _: Transition) -> Result<(), DiskFailure> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use io::ErrorKind::{Other, QuotaExceeded, StorageFull};
+
+    #[test]
+    fn only_an_allocation_without_space_loses_nothing() {
+        for (action, kind, may_have_lost_data) in [
+            ("allocate", StorageFull, false),
+            ("allocate", QuotaExceeded, false),
+            ("allocate", Other, true),
+            ("write", StorageFull, true),
+        ] {
+            let failure = DiskFailure { action, path: String::from("a"), source: kind.into() };
+            assert!(failure.may_have_lost_data(), "the action only words the error");
+            let line = failure.to_string();
+            let failure = failure.of_released_disk();
+            assert_eq!(failure.may_have_lost_data(), may_have_lost_data, "{line}");
+            assert_eq!((failure.ends_lane(), failure.to_string()), (may_have_lost_data, line));
+        }
     }
 }

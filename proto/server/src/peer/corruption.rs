@@ -18,12 +18,23 @@ use keel_wire::messages::wire::etcdserverpb as pb;
 use serde_json::Value;
 use std::iter;
 use std::sync::Arc;
+use thiserror::Error;
 use tonic::Status;
 
 /// The page that returns hashes.
 pub const PATH: &str = "/members/hashkv";
 /// The largest request for a hash, in bytes.
 pub(crate) const HASH_REQUEST_MAX: usize = 64 * 1024;
+
+/// A member no longer has the revision whose hash was asked for.
+#[derive(Debug, Error)]
+#[error("{}", RevisionCompacted::BODY)]
+pub(crate) struct RevisionCompacted;
+
+impl RevisionCompacted {
+    /// The response has the status of any other refusal, and only etcd's message tells them apart.
+    pub(crate) const BODY: &str = "mvcc: required revision has been compacted";
+}
 
 /// The body of a request for the hash at a revision.
 #[must_use]

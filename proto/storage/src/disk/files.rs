@@ -354,7 +354,7 @@ impl Files {
         let fail = |source| {
             // A part of the file may hold the last free blocks. The next start removes what is left.
             let _ = fs::remove_file(&path);
-            DiskFailure { action: "allocate", path: path.display().to_string(), source }
+            DiskFailure::of_allocation(path.display().to_string(), source)
         };
         let is_segment = matches!(file, File::Segment(_));
         let is_mapped = is_segment && self.expects_mapped_commits();

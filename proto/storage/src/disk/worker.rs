@@ -69,7 +69,7 @@ fn carry_out_plans(
         } else {
             ops.and_then(|ops| ops.iter().try_for_each(|op| files.carry_out(lane, op)))
         };
-        failed |= result.as_ref().is_err_and(DiskFailure::ends_lane);
+        failed |= result.as_ref().is_err_and(DiskFailure::may_have_lost_data);
         if report.send(Completion { plan, lane, result }).is_err() {
             return;
         }

@@ -136,7 +136,7 @@ impl WorldDisk {
         };
         machine.begins(lane, None);
         let over = result.is_err() || ops.is_empty();
-        work.failed |= result.as_ref().is_err_and(DiskFailure::ends_lane);
+        work.failed |= result.as_ref().is_err_and(DiskFailure::may_have_lost_data);
         if over {
             work.plans.pop_front();
         }
@@ -203,7 +203,7 @@ fn carry_out(context: &RunContext, machine: &Machine, op: &DiskOp) -> Result<(),
         Ok(()) => return Ok(()),
         Err(Fault::Full) => {
             context.count_reached(CoveragePoint::DiskFull);
-            ("allocate", io::ErrorKind::StorageFull.into())
+            return Err(DiskFailure::of_allocation(name(op), io::ErrorKind::StorageFull.into()));
         }
         Err(Fault::Broken) => {
             context.count_reached(CoveragePoint::DiskFailed);

@@ -9,6 +9,7 @@ use keel_tools::formats::quoted;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
+use tonic::Status;
 
 /// Keys in a transaction: etcd's default for `--max-txn-ops`.
 const KEYS_MAX: usize = 128;
@@ -17,8 +18,28 @@ const BYTES_MAX: usize = 1024 * 1024;
 
 /// The error of a cluster with a lower `--max-txn-ops`.
 const TOO_MANY: &str = "etcdserver: too many operations in txn request";
-/// Parts of the errors of a cluster with a lower `--max-request-bytes`: of its own, and of gRPC.
-const TOO_LARGE: [&str; 2] = ["request is too large", "message larger than max"];
+/// The errors of a cluster with a lower `--max-request-bytes`: its own, and that of gRPC up to the sizes.
+const TOO_LARGE: &str = "etcdserver: request is too large";
+const TOO_LARGE_FOR_GRPC: &str = "grpc: received message larger than max";
+
+/// Why a transaction was refused.
+enum WriteError {
+    TooLarge(ExitError),
+    TooMany(ExitError),
+    Other(ExitError),
+}
+
+impl From<Status> for WriteError {
+    fn from(status: Status) -> WriteError {
+        match status.message() {
+            TOO_MANY => WriteError::TooMany(status.into()),
+            text if text == TOO_LARGE || text.starts_with(TOO_LARGE_FOR_GRPC) => {
+                WriteError::TooLarge(status.into())
+            }
+            _ => WriteError::Other(status.into()),
+        }
+    }
+}
 
 pub(super) struct GuardedWriter<'a> {
     client: &'a CtlClient,
@@ -87,7 +108,7 @@ impl<'a> GuardedWriter<'a> {
     }
 
     /// Writes the keys that are to be written, all or none; `false` if one of them has changed.
-    async fn write(&self, keys: &[ComparedKey]) -> Result<bool, ExitError> {
+    async fn write(&self, keys: &[ComparedKey]) -> Result<bool, WriteError> {
         let (mut compare, mut success) = (Vec::new(), Vec::new());
         for key in keys.iter().filter(|key| self.args.writes(key)) {
             let Some(then) = &key.then else { continue };
@@ -106,20 +127,23 @@ impl<'a> GuardedWriter<'a> {
         if success.is_empty() || self.args.dry_run {
             return Ok(true);
         }
-        let txn = self.client.fits(pb::TxnRequest { compare, success, ..Default::default() })?;
-        Ok(self.client.short(self.client.kv().await?.txn(txn)).await?.succeeded)
+        let txn = pb::TxnRequest { compare, success, ..Default::default() };
+        let txn = self.client.fits(txn).map_err(WriteError::TooLarge)?;
+        let mut kv = self.client.kv().await.map_err(WriteError::Other)?;
+        let answer = self.client.in_time(async { Ok(kv.txn(txn).await) }).await;
+        Ok(answer.map_err(WriteError::Other)??.into_inner().succeeded)
     }
 
     /// Follows the cluster's limits. Returns the error if it is another one, or if a single key exceeds them.
-    fn lower_limits(&mut self, error: ExitError, keys: &[ComparedKey]) -> Result<(), ExitError> {
-        let is_large = TOO_LARGE.iter().any(|text| error.line.contains(text));
-        match keys {
-            [key] if is_large => return Err(error.behind(&quoted(key.key()))),
-            [_, _, ..] if is_large => {
+    fn lower_limits(&mut self, error: WriteError, keys: &[ComparedKey]) -> Result<(), ExitError> {
+        use WriteError::{Other, TooLarge, TooMany};
+        match (error, keys) {
+            (TooLarge(error), [key]) => return Err(error.behind(&quoted(key.key()))),
+            (TooLarge(_), [_, _, ..]) => {
                 self.bytes_max = keys.iter().map(ComparedKey::size).sum::<usize>() / 2;
             }
-            [_, _, ..] if error.line == TOO_MANY => self.keys_max = keys.len() / 2,
-            _ => return Err(error),
+            (TooMany(_), [_, _, ..]) => self.keys_max = keys.len() / 2,
+            (TooLarge(error) | TooMany(error) | Other(error), _) => return Err(error),
         }
         Ok(())
     }

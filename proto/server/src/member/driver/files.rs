@@ -338,7 +338,7 @@ impl<H: Host> MemberFiles<H> {
         notes: &mut Notes,
     ) -> Result<FileProgress, Failure> {
         let found_no_space = match end.result {
-            Err(failure) if failure.ends_lane() => return Err(failure.into()),
+            Err(failure) if failure.may_have_lost_data() => return Err(failure.into()),
             result => result.is_err(),
         };
         self.plans -= 1;

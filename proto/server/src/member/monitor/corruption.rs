@@ -4,7 +4,9 @@
 use crate::Services;
 use crate::member::autopilot::Pilot;
 use crate::member::config::{Config, CorruptionChecks};
-use crate::peer::corruption::{self, CompactionCheck, CorruptionChecker, HashOrigin, HashResponse};
+use crate::peer::corruption::{
+    self, CompactionCheck, CorruptionChecker, HashOrigin, HashResponse, RevisionCompacted,
+};
 use crate::peer::headers::PeerIdentity;
 use http::Method;
 use keel_core::members::{Cluster, Member};
@@ -240,7 +242,10 @@ impl Corruption {
         let status = response.status();
         let body = read_response_body(response, ANSWER_MAX).await?;
         if !status.is_success() {
-            return Err(io::Error::other(String::from_utf8_lossy(body.trim_ascii()).into_owned()));
+            return Err(match &*String::from_utf8_lossy(body.trim_ascii()) {
+                RevisionCompacted::BODY => io::Error::other(RevisionCompacted),
+                text => io::Error::other(text.to_owned()),
+            });
         }
         corruption::read(&body).ok_or_else(|| io::Error::other("the response is not a hash"))
     }

@@ -8,7 +8,7 @@
 use super::corruption::Corruption;
 use crate::Services;
 use crate::member::links::member_list;
-use crate::peer::corruption::CorruptionChecker;
+use crate::peer::corruption::{CorruptionChecker, RevisionCompacted};
 use keel_core::{NodeId, View};
 use keel_host::{Host, Time};
 use std::time::Duration;
@@ -129,7 +129,7 @@ impl Corruption {
     async fn ask_if_reached(&self, id: NodeId, url: &str, revision: i64) -> Option<i64> {
         match self.ask_at(id, url, revision).await {
             Ok(answer) => Some(answer.current_revision),
-            Err(error) => error.to_string().ends_with("has been compacted").then_some(revision),
+            Err(error) => error.get_ref()?.is::<RevisionCompacted>().then_some(revision),
         }
     }
 }
