@@ -36,8 +36,9 @@ pub fn run<D: PolledDisk>(
 ) -> Result<(), Failure> {
     let Lent { journal: logger, disk, tape: recorder, seed, ready } = lent;
     let disk = Box::new(|lane| Ok(Box::new(disk(lane)?) as Box<dyn PolledDisk>));
+    keel_host::signals::exit_on_signals()?;
     serve_until_signal(
-        &Arc::new(config),
+        &Arc::new(config.into()),
         ProcessParts { logger, disk, recorder, seed, ready },
         None,
     )

@@ -46,7 +46,7 @@ pub use disk::ring_lane;
 pub use executor::executor_descriptors;
 pub use keel_server::Ready;
 pub use probe::probe;
-pub use run::{resume, serve};
+pub use run::{resume, resume_member, serve};
 
 #[allow(deprecated, reason = "programs that use them are told")]
 pub use deprecated::{Lent, run};

@@ -7,6 +7,7 @@ use crate::probe::probe;
 use keel_host::disk::{CommitMethod, DiskFailure, MakeLane, PolledDisk};
 use keel_host::{Failure, Logger, Stop, signals};
 use keel_process::{Recorder, ServerSetup};
+use keel_server::config::MemberConfig;
 use keel_server::startup::{AdoptedPort, Handover, OpenPort, Startup};
 use keel_server::telemetry::metrics::Process;
 use keel_server::{self, Config, Metrics, OpenRecorder, Ready, ServerParts, Shard, lifecycle_log};
@@ -28,7 +29,8 @@ use std::thread;
 pub fn serve(config: Config) -> Result<(), Failure> {
     probe()?;
     let setup = ServerSetup::prepare(&config)?;
-    serve_prepared(config, setup, None)
+    signals::exit_on_signals()?;
+    serve_prepared(config.into(), setup, None)
 }
 
 /// Like [`serve`], in a process that has called [`probe`], has opened its log and the clients' ports,
@@ -38,12 +40,24 @@ pub fn serve(config: Config) -> Result<(), Failure> {
 ///
 /// As [`serve`].
 pub fn resume(config: Config, logger: Logger, startup: Startup) -> Result<(), Failure> {
-    let setup = ServerSetup::resume(&config, logger)?;
+    let mut config = MemberConfig::from(config);
+    config.owns_process = true;
+    resume_member(config, logger, startup)
+}
+
+/// [`resume`], with all settings.
+#[doc(hidden)]
+pub fn resume_member(
+    config: MemberConfig,
+    logger: Logger,
+    startup: Startup,
+) -> Result<(), Failure> {
+    let setup = ServerSetup::resume_member(&config, logger)?;
     serve_prepared(config, setup, Some(Handover { startup, adopt }))
 }
 
 fn serve_prepared(
-    config: Config,
+    config: MemberConfig,
     setup: ServerSetup,
     handover: Option<Handover<Ring>>,
 ) -> Result<(), Failure> {
@@ -83,13 +97,10 @@ pub(crate) struct ProcessParts<'a> {
 type OpenDisk<'a> = Box<dyn FnOnce(MakeLane) -> Result<Box<dyn PolledDisk>, DiskFailure> + 'a>;
 
 pub(crate) fn serve_until_signal(
-    config: &Arc<Config>,
+    config: &Arc<MemberConfig>,
     parts: ProcessParts<'_>,
     handover: Option<Handover<Ring>>,
 ) -> Result<(), Failure> {
-    if handover.is_none() {
-        signals::exit_on_signals()?;
-    }
     let logger = parts.logger.clone();
     let result = block_on(run_first_shard(config, parts, handover));
     logger.flush();
@@ -98,7 +109,7 @@ pub(crate) fn serve_until_signal(
 
 /// Runs a server on the thread of shard 0.
 async fn run_first_shard(
-    config: &Arc<Config>,
+    config: &Arc<MemberConfig>,
     parts: ProcessParts<'_>,
     handover: Option<Handover<Ring>>,
 ) -> Result<(), Failure> {
@@ -119,7 +130,7 @@ async fn run_first_shard(
         stop: stop.clone(),
         cut: Stop::new(),
     };
-    let server = keel_server::start_with_handover(config, parts, handover, spawn_shard).await?;
+    let server = keel_server::start_member(config, parts, handover, spawn_shard).await?;
     // Before this call the signals end the process.
     stop_on_signals(stop, logger.clone())?;
     let result = spawn(Box::pin(server.run())).await;

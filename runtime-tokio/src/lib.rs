@@ -71,7 +71,7 @@ cfg_if::cfg_if! {
         pub use keel_storage::disk;
         pub use net::TokioHost;
         pub use proxy_port::attend;
-        pub use run::{Running, World, resume, run, start, start_with_recorder};
+        pub use run::{Running, World, resume, resume_member, run, start, start_with_recorder};
         pub use startup::StartupThread;
     }
 }

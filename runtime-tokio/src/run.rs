@@ -7,6 +7,7 @@ use keel_host::disk::CommitMethod;
 use keel_host::{Failure, Logger, Stop, signals};
 use keel_process::executor;
 use keel_process::{InitDaemon, Recorder, ServerSetup};
+use keel_server::config::MemberConfig;
 use keel_server::startup::{Handover, Startup};
 use keel_server::telemetry::metrics::Process;
 use keel_server::{
@@ -90,13 +91,13 @@ pub async fn start<N: Net, D: Disk>(
     config: Config,
     world: World<N, D>,
 ) -> Result<Running, Failure> {
-    start_with_recorder(config, world, None).await
+    start_with_recorder(config.into(), world, None).await
 }
 
 /// [`start`] with a recorder in place of the configured one, which needs real files.
 #[doc(hidden)]
 pub async fn start_with_recorder<N: Net, D: Disk>(
-    config: Config,
+    config: MemberConfig,
     world: World<N, D>,
     recorder: Option<OpenRecorder<'_>>,
 ) -> Result<Running, Failure> {
@@ -116,7 +117,7 @@ pub async fn start_with_recorder<N: Net, D: Disk>(
 pub fn run(config: Config) -> Result<(), Failure> {
     signals::exit_on_signals()?;
     let setup = ServerSetup::prepare(&config)?;
-    run_prepared(config, setup, None)
+    run_prepared(config.into(), setup, None)
 }
 
 /// Like [`run`], in a process that has opened its log, handles signals, and has a
@@ -126,12 +127,24 @@ pub fn run(config: Config) -> Result<(), Failure> {
 ///
 /// As [`run`].
 pub fn resume(config: Config, logger: Logger, startup: Startup) -> Result<(), Failure> {
-    let setup = ServerSetup::resume(&config, logger)?;
+    let mut config = MemberConfig::from(config);
+    config.owns_process = true;
+    resume_member(config, logger, startup)
+}
+
+/// [`resume`], with all settings.
+#[doc(hidden)]
+pub fn resume_member(
+    config: MemberConfig,
+    logger: Logger,
+    startup: Startup,
+) -> Result<(), Failure> {
+    let setup = ServerSetup::resume_member(&config, logger)?;
     run_prepared(config, setup, Some(Handover { startup, adopt }))
 }
 
 fn run_prepared(
-    config: Config,
+    config: MemberConfig,
     setup: ServerSetup,
     handover: Option<Handover<TokioHost<TcpNet>>>,
 ) -> Result<(), Failure> {
@@ -161,7 +174,7 @@ fn log_commit_method(logger: &Logger, asked: CommitMethod, chosen: CommitMethod)
 
 /// Runs a production server on the thread of shard 0.
 async fn serve(
-    config: Arc<Config>,
+    config: Arc<MemberConfig>,
     world: World<TcpNet, MapDisk>,
     handover: Option<Handover<TokioHost<TcpNet>>>,
 ) -> Result<(), Failure> {
@@ -179,7 +192,7 @@ async fn serve(
 
 /// Starts a server on this thread; `place` gives every further shard a thread of its own.
 async fn launch<N: Net, D: Disk>(
-    config: Arc<Config>,
+    config: Arc<MemberConfig>,
     world: World<N, D>,
     metrics: Metrics,
     handover: Option<Handover<TokioHost<N>>>,
@@ -202,7 +215,7 @@ async fn launch<N: Net, D: Disk>(
         stop: stop.clone(),
         cut: Stop::new(),
     };
-    Ok(Running::new(stop, keel_server::start_with_handover(&config, parts, handover, place).await?))
+    Ok(Running::new(stop, keel_server::start_member(&config, parts, handover, place).await?))
 }
 
 /// Runs a shard on a thread of its own.

@@ -1,11 +1,12 @@
 //! The flags of the archive.
 
-use super::settings::Settings;
+use super::flags::{FlagText, Options};
 use keel_process::ObjectArchive;
 use keel_server::archive::ArchiveWriter;
 use keel_server::config::StartupLine;
 use keel_storage::ArchiveStore;
 use keel_storage::encryption::Recipients;
+use keel_storage::object_storage::StorageUrl;
 use keel_tools::connection::public_servers;
 use keel_tools::exit::ExitError;
 use std::sync::Arc;
@@ -14,73 +15,82 @@ use std::time::Duration;
 /// A shorter interval would write an object for every few entries.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// Checks the flags of the archive; `None` if there is none.
-pub(super) fn archive(settings: &Settings) -> Result<Option<Arc<dyn ArchiveWriter>>, ExitError> {
-    let url = settings.text(flag!("archive-url"));
-    if url.is_empty() {
-        for flag in [
-            flag!("archive-interval"),
-            flag!("archive-retention"),
-            flag!("archive-compression"),
-            flag!("archive-recipients"),
-        ] {
-            if settings.is_set(flag) {
-                return Err(ExitError::new(format!("--{flag} requires --archive-url")));
-            }
-        }
-        return Ok(None);
-    }
-    let (interval, retention) = (
-        settings.duration(flag!("archive-interval"))?,
-        settings.duration(flag!("archive-retention"))?,
-    );
-    if interval < INTERVAL_MIN {
-        return Err(ExitError::new(format!(
+/// Flags that only an archive reads.
+const DEPENDENT: [&str; 4] = [
+    flag!("archive-interval"),
+    flag!("archive-retention"),
+    flag!("archive-compression"),
+    flag!("archive-recipients"),
+];
+
+pub(super) fn url(flag: FlagText<'_>) -> Result<Option<String>, ExitError> {
+    let url: Option<String> = flag.plain()?;
+    url.as_deref().map(StorageUrl::parse).transpose().map_err(|why| flag.refused(why))?;
+    Ok(url)
+}
+
+/// The list as it is written, since it may name files.
+pub(super) fn recipients(flag: FlagText<'_>) -> Result<Option<String>, ExitError> {
+    let list: Option<String> = flag.plain()?;
+    list.as_deref().map(Recipients::check).transpose().map_err(|why| flag.refused(why))?;
+    Ok(list)
+}
+
+/// Refuses flags that contradict each other.
+pub(super) fn check(options: &Options) -> Result<(), ExitError> {
+    let (interval, retention) = (options.archive_interval, options.archive_retention);
+    let line = if options.archive_url.is_none() {
+        let set = DEPENDENT.into_iter().find(|flag| options.written.is_set(flag));
+        let Some(flag) = set else { return Ok(()) };
+        format!("--{flag} requires --archive-url")
+    } else if interval < INTERVAL_MIN {
+        format!(
             "--archive-interval[{interval:?}] is too short, and should be at least {INTERVAL_MIN:?}"
-        )));
-    }
-    if retention < interval {
-        return Err(ExitError::new(format!(
+        )
+    } else if retention < interval {
+        format!(
             "--archive-retention[{retention:?}] is shorter than --archive-interval[{interval:?}]"
-        )));
-    }
+        )
+    } else {
+        return options.archive_recipients.clone().map(drop);
+    };
+    Err(ExitError::new(line))
+}
+
+/// The archive, if there is one. Reads the store's credentials and the recipients' files.
+pub(super) fn open(options: &Options) -> Result<Option<Arc<dyn ArchiveWriter>>, ExitError> {
+    let Some(url) = &options.archive_url else { return Ok(None) };
     let mut store = ArchiveStore::open(url, &public_servers())
         .map_err(|failure| ExitError::new(format!("--archive-url: {failure}")))?
-        .with_compression(settings.parsed(flag!("archive-compression"))?);
-    if settings.is_set(flag!("archive-recipients")) {
-        let recipients = Recipients::parse(settings.text(flag!("archive-recipients")))
+        .with_compression(options.archive_compression);
+    if let Some(list) = options.archive_recipients.clone()? {
+        let recipients = Recipients::parse(&list)
             .map_err(|failure| ExitError::new(format!("--archive-recipients: {failure}")))?;
         store = store.with_recipients(recipients);
     }
+    let (interval, retention) = (options.archive_interval, options.archive_retention);
     Ok(Some(Arc::new(ObjectArchive { store, interval, retention })))
 }
 
 /// Says whether the archive is encrypted, if there is one.
-pub(super) fn remark(settings: &Settings) -> Option<StartupLine> {
-    let text = match settings.is_set(flag!("archive-recipients")) {
-        true => "the archive is encrypted",
-        false => "the archive is not encrypted; --archive-recipients turns that on",
+pub(super) fn remark(options: &Options) -> Option<StartupLine> {
+    let text = match options.archive_recipients {
+        Ok(None) => "the archive is not encrypted; --archive-recipients turns that on",
+        _ => "the archive is encrypted",
     };
-    settings.is_set(flag!("archive-url")).then_some(StartupLine {
-        warns: false,
-        text,
-        fields: Vec::new(),
-    })
+    options.archive_url.is_some().then_some(StartupLine { warns: false, text, fields: Vec::new() })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::Invocation;
+    use crate::server::{Settings, config};
 
     #[test]
     fn what_is_wrong_is_reported_with_its_flag() {
         let read = |args: &[&str]| {
-            let args: Vec<_> = args.iter().map(|arg| (*arg).to_owned()).collect();
-            let Ok(Invocation::Serve(settings)) = Settings::read(args, []) else {
-                panic!("these are flags")
-            };
-            archive(&settings).map(|archive| archive.is_some()).map_err(|error| error.line)
+            let config = config(&Settings::of_line(args));
+            config.map(|config| config.archive.is_some()).map_err(|error| error.line)
         };
         assert_eq!(read(&[]), Ok(false));
         assert_eq!(read(&["--archive-url=file:///a", "--archive-interval=1s"]), Ok(true));

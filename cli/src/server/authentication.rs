@@ -1,6 +1,6 @@
 //! The authentication flags: `--auth-token`, `--auth-token-ttl` and `--bcrypt-cost`.
 
-use super::settings::Settings;
+use super::flags::{FlagText, Options};
 use keel_server::identity::jwt::{self, Keys};
 use keel_server::identity::passwords::{self, Passwords};
 use keel_server::identity::{Authentication, TokenKind};
@@ -10,53 +10,100 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Checks the flags, and reads the key files that they name.
-pub(super) fn authentication(settings: &Settings) -> Result<Authentication, ExitError> {
-    let aside = keel_process::aside();
-    let defaults = Authentication::new(aside);
-    let cost: u32 = settings.parsed(flag!("bcrypt-cost"))?;
-    // As in etcd, an invalid cost does not keep the server from starting.
-    let cost = if passwords::COSTS.contains(&cost) { cost } else { passwords::COST };
-    let ttl = match settings.parsed(flag!("auth-token-ttl"))? {
-        0 => defaults.ttl,
-        seconds => Duration::from_secs(seconds),
-    };
-    let text = settings.text(flag!("auth-token"));
-    let tokens = tokens(text).map_err(|why| settings.invalid(flag!("auth-token"), &why))?;
-    Ok(Authentication { tokens, ttl, passwords: Passwords::new(cost, aside) })
+/// The value of `--auth-token`.
+#[derive(Debug)]
+pub(super) enum TokenOptions {
+    None,
+    Simple,
+    Signed(JwtOptions),
 }
 
-fn tokens(text: &str) -> Result<TokenKind, String> {
-    let invalid = || String::from("auth: invalid auth options");
-    let mut words = text.split(',');
-    let kind = words.next().unwrap_or_default();
-    let mut options = BTreeMap::new();
-    for option in words {
-        let (name, value) = option.split_once('=').ok_or_else(invalid)?;
-        if value.contains('=') || options.insert(name, value).is_some() {
-            return Err(invalid());
+#[derive(Debug)]
+pub(super) struct JwtOptions {
+    method: String,
+    public_file: Option<String>,
+    private_file: Option<String>,
+    ttl: Duration,
+}
+
+impl TokenOptions {
+    pub(super) fn of(flag: FlagText<'_>) -> Result<TokenOptions, ExitError> {
+        TokenOptions::parse(flag.text()).map_err(|why| flag.invalid(why))
+    }
+
+    fn parse(text: &str) -> Result<TokenOptions, String> {
+        let invalid = || String::from("auth: invalid auth options");
+        let mut words = text.split(',');
+        let kind = words.next().unwrap_or_default();
+        let mut options = BTreeMap::new();
+        for option in words {
+            let (name, value) = option.split_once('=').ok_or_else(invalid)?;
+            if value.contains('=') || options.insert(name, value).is_some() {
+                return Err(invalid());
+            }
+        }
+        match kind {
+            "" => Ok(TokenOptions::None),
+            "simple" => Ok(TokenOptions::Simple),
+            "jwt" => JwtOptions::parse(&options).map(TokenOptions::Signed),
+            _ => Err(invalid()),
         }
     }
-    match kind {
-        "" => Ok(TokenKind::None),
-        "simple" => Ok(TokenKind::Simple),
-        "jwt" => signed(&options).map(|keys| TokenKind::Signed(Arc::new(keys))),
-        _ => Err(invalid()),
+}
+
+impl JwtOptions {
+    fn parse(options: &BTreeMap<&str, &str>) -> Result<JwtOptions, String> {
+        let option =
+            |name| options.get(name).filter(|it| !it.is_empty()).map(|it| (*it).to_owned());
+        let ttl = match option("ttl") {
+            Some(ttl) => {
+                duration::parse(&ttl).ok_or_else(|| format!("invalid duration {ttl:?}"))?
+            }
+            None => jwt::TTL,
+        };
+        let method = option("sign-method").unwrap_or_default();
+        let (public_file, private_file) = (option("pub-key"), option("priv-key"));
+        Keys::check_options(&method, public_file.is_some(), private_file.is_some())?;
+        Ok(JwtOptions { method, public_file, private_file, ttl })
+    }
+
+    fn read_keys(&self) -> Result<Keys, String> {
+        let read = |path: &String| std::fs::read(path).map_err(|error| format!("{path}: {error}"));
+        let public = self.public_file.as_ref().map(read).transpose()?;
+        let private = self.private_file.as_ref().map(read).transpose()?;
+        Keys::new(&self.method, public.as_deref(), private.as_deref(), self.ttl)
     }
 }
 
-fn signed(options: &BTreeMap<&str, &str>) -> Result<Keys, String> {
-    let file = |name| {
-        let path = options.get(name).filter(|path| !path.is_empty());
-        let read = |path: &&str| std::fs::read(path).map_err(|error| format!("{path}: {error}"));
-        path.map(read).transpose()
-    };
-    let ttl = match options.get("ttl").filter(|ttl| !ttl.is_empty()) {
-        Some(ttl) => duration::parse(ttl).ok_or_else(|| format!("invalid duration {ttl:?}"))?,
-        None => jwt::TTL,
-    };
-    let method = options.get("sign-method").copied().unwrap_or_default();
-    Keys::new(method, file("pub-key")?.as_deref(), file("priv-key")?.as_deref(), ttl)
+/// As in etcd, an invalid cost does not keep the server from starting.
+pub(super) fn cost(flag: FlagText<'_>) -> Result<u32, ExitError> {
+    let cost = flag.plain()?;
+    Ok(if passwords::COSTS.contains(&cost) { cost } else { passwords::COST })
+}
+
+/// Seconds; `None` for the default.
+pub(super) fn ttl(flag: FlagText<'_>) -> Result<Option<Duration>, ExitError> {
+    Ok(Some(Duration::from_secs(flag.plain()?)).filter(|ttl| !ttl.is_zero()))
+}
+
+/// All but the kind of [`tokens`].
+pub(super) fn passwords(options: &Options) -> Authentication {
+    let aside = keel_process::aside();
+    let defaults = Authentication::new(aside);
+    let ttl = options.auth_token_ttl.unwrap_or(defaults.ttl);
+    Authentication { ttl, passwords: Passwords::new(options.bcrypt_cost, aside), ..defaults }
+}
+
+/// Reads the key files that `--auth-token` names.
+pub(super) fn tokens(options: &Options) -> Result<TokenKind, ExitError> {
+    match &options.auth_token {
+        TokenOptions::None => Ok(TokenKind::None),
+        TokenOptions::Simple => Ok(TokenKind::Simple),
+        TokenOptions::Signed(jwt) => match jwt.read_keys() {
+            Ok(keys) => Ok(TokenKind::Signed(Arc::new(keys))),
+            Err(why) => Err(options.written.invalid(flag!("auth-token"), &why)),
+        },
+    }
 }
 
 #[cfg(test)]
@@ -65,8 +112,9 @@ mod tests {
 
     #[test]
     fn tokens_are_what_etcd_takes() {
-        assert!(matches!(tokens(""), Ok(TokenKind::None)));
-        assert!(matches!(tokens("simple"), Ok(TokenKind::Simple)));
+        let tokens = TokenOptions::parse;
+        assert!(matches!(tokens(""), Ok(TokenOptions::None)));
+        assert!(matches!(tokens("simple"), Ok(TokenOptions::Simple)));
         for text in ["other", "jwt,", "jwt,sign-method", "jwt,priv-key=a=b", "jwt,ttl=1s,ttl=2s"] {
             assert_eq!(tokens(text).err().as_deref(), Some("auth: invalid auth options"), "{text}");
         }

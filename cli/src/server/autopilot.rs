@@ -5,8 +5,11 @@ mod desired_peers;
 mod root_password;
 mod source;
 
+pub(super) use desired_peers::size;
+pub(super) use source::RestoreSource;
+
 use super::discovery::has_begun;
-use super::flags::flag;
+use super::flags::{FlagText, Options, flag};
 use super::settings::Settings;
 use archive::StoredBackups;
 use desired_peers::DesiredPeers;
@@ -15,8 +18,7 @@ use keel_host::Logger;
 use keel_server::Config;
 use keel_server::config::{AutopilotConfig, StartupLine};
 use keel_tools::exit::ExitError;
-use keel_wire::messages::urls;
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// How long a member that has data waits for its peers' SRV records. Its cluster may need it for a quorum.
@@ -55,46 +57,56 @@ pub(super) fn is_on(settings: &Settings) -> bool {
     !settings.text(flag!("autopilot-peers")).trim().is_empty()
 }
 
-/// Checks the flags of the autopilot; `None` if it is off. [`complete`] adds the peers that DNS names.
-pub(super) fn autopilot(settings: &Settings) -> Result<Option<AutopilotConfig>, ExitError> {
-    if !is_on(settings) {
-        return match DEPENDENT.into_iter().find(|flag| is_changed(settings, flag)) {
+/// A text without the blanks around it; `None` if nothing is left.
+pub(super) fn trimmed(flag: FlagText<'_>) -> Result<Option<String>, ExitError> {
+    Ok(Some(flag.text().trim().to_owned()).filter(|text| !text.is_empty()))
+}
+
+pub(super) fn identity_files(flag: FlagText<'_>) -> Result<Vec<PathBuf>, ExitError> {
+    Ok(flag.text().split([',', '\n']).map(|file| file.trim().into()).collect())
+}
+
+/// Checks the flags of the autopilot; `None` if it is off. [`read_files`] and [`complete`] add the rest.
+pub(super) fn autopilot(options: &Options) -> Result<Option<AutopilotConfig>, ExitError> {
+    let Some(peers) = &options.autopilot_peers else {
+        return match DEPENDENT.into_iter().find(|flag| options.written.is_changed(flag)) {
             Some(flag) => Err(ExitError::new(format!("--{flag} requires --autopilot-peers"))),
             None => Ok(None),
         };
-    }
-    refuse_contradictions(settings)?;
-    let mut config = AutopilotConfig::new(match DesiredPeers::of(settings)? {
+    };
+    refuse_contradictions(options)?;
+    let mut config = AutopilotConfig::new(match DesiredPeers::of(options)? {
         DesiredPeers::Listed(peers) => peers,
         DesiredPeers::InDns(_) => Peers::new(),
     });
-    config.root_password = root_password::read(settings)?;
-    config.deployment = deployment(settings);
-    config.may_found_alone = settings.parsed(flag!("autopilot-found-alone"))?;
-    config.may_restore = settings.parsed(flag!("autopilot-restore"))?;
-    config.archive_interval = settings.duration(flag!("archive-interval"))?;
-    add_backups(settings, &mut config, &Logger::silent())?;
+    config.deployment = match &options.autopilot_name {
+        Some(name) => Deployment::named(name),
+        None => Deployment::unnamed(peers.split(',').next().unwrap_or_default().trim()),
+    };
+    config.may_found_alone = options.autopilot_found_alone;
+    config.may_restore = options.autopilot_restore;
+    config.restore_from = options.autopilot_restore_from.as_ref().map(|it| it.request.clone());
+    config.archive_interval = options.archive_interval;
     Ok(Some(config))
 }
 
-fn deployment(settings: &Settings) -> Deployment {
-    let peers = settings.text(flag!("autopilot-peers"));
-    match settings.text(flag!("autopilot-name")).trim() {
-        "" => Deployment::unnamed(peers.split(',').next().unwrap_or_default().trim()),
-        name => Deployment::named(name),
-    }
+/// Adds the root password, and the backups with their identities.
+pub(super) fn read_files(options: &Options, config: &mut AutopilotConfig) -> Result<(), ExitError> {
+    config.root_password = root_password::read(&options.autopilot_root_password_file)?;
+    config.backups = StoredBackups::of(options, &Logger::silent())?;
+    Ok(())
 }
 
 /// Adds what needs the log or takes time. The health pages answer meanwhile.
 pub(super) fn complete(
-    settings: &Settings,
+    options: &Options,
     config: &mut Config,
     logger: &Logger,
 ) -> Result<(), ExitError> {
     let Some(autopilot) = &mut config.autopilot else { return Ok(()) };
-    add_backups(settings, autopilot, logger)?;
-    if let DesiredPeers::InDns(records) = DesiredPeers::of(settings)? {
-        let Some(peers) = records.wait(has_begun(settings).then_some(DNS_PATIENCE), logger) else {
+    autopilot.backups = StoredBackups::of(options, logger)?;
+    if let DesiredPeers::InDns(records) = DesiredPeers::of(options)? {
+        let Some(peers) = records.wait(has_begun(options).then_some(DNS_PATIENCE), logger) else {
             logger.warn(
                 "DNS does not name all peers; keeping the cluster's own until the next start",
                 &[],
@@ -122,78 +134,55 @@ pub(super) fn overruled(settings: &Settings) -> Settings {
 }
 
 /// Warnings about flags that do not do what one may expect.
-pub(super) fn remarks(settings: &Settings) -> Vec<StartupLine> {
-    let set = OVERRULED.into_iter().filter(|flag| is_on(settings) && settings.is_set(flag));
+pub(super) fn remarks(options: &Options) -> Vec<StartupLine> {
+    let written = &options.written;
+    let set = OVERRULED.into_iter().filter(|flag| is_on(written) && written.is_set(flag));
     let mut idle: Vec<_> = set.map(|flag| (flag, "the autopilot decides this")).collect();
-    let restores = is_changed(settings, flag!("autopilot-restore"));
-    let has_key = is_changed(settings, flag!("archive-identity"));
-    if has_key && !restores && !is_changed(settings, flag!("autopilot-restore-from")) {
+    let (restores, has_key) =
+        (options.autopilot_restore, written.is_changed(flag!("archive-identity")));
+    if has_key && !restores && options.autopilot_restore_from.is_none() {
         idle.push((flag!("archive-identity"), "only --autopilot-restore reads the archive"));
     }
     let mut lines: Vec<_> = idle.into_iter().map(super::remarks::without_effect).collect();
-    if restores && !has_key && is_changed(settings, flag!("archive-recipients")) {
+    if restores && !has_key && written.is_changed(flag!("archive-recipients")) {
         let text = "the archive is encrypted; --autopilot-restore will need --archive-identity";
         lines.push(StartupLine { warns: true, text, fields: Vec::new() });
     }
     lines
 }
 
-fn refuse_contradictions(settings: &Settings) -> Result<(), ExitError> {
-    if let Some((flag, advice)) = REFUSED.into_iter().find(|(flag, _)| is_changed(settings, flag)) {
+fn refuse_contradictions(options: &Options) -> Result<(), ExitError> {
+    let is_changed = |flag: &&str| options.written.is_changed(flag);
+    if let Some((flag, advice)) = REFUSED.into_iter().find(|(flag, _)| is_changed(flag)) {
         return Err(ExitError::new(format!(
             "--{flag} cannot be used with --autopilot-peers: {advice}"
         )));
     }
-    let own = urls::list(settings.text(flag!("initial-advertise-peer-urls")));
-    if own.is_ok_and(|own| own.len() > 1) {
+    if options.initial_advertise_peer_urls.len() > 1 {
         return Err(ExitError::new(
             "--initial-advertise-peer-urls must be one URL with --autopilot-peers: it names this \
              member among them",
         ));
     }
-    let has_source = is_changed(settings, flag!("autopilot-restore-from"));
-    let key = (!has_source).then_some(flag!("archive-identity"));
-    match [flag!("autopilot-restore")]
-        .into_iter()
-        .chain(key)
-        .find(|flag| is_changed(settings, flag))
-    {
-        Some(flag) if !is_changed(settings, flag!("archive-url")) => {
+    let key = (!is_changed(&flag!("autopilot-restore-from"))).then_some(flag!("archive-identity"));
+    match [flag!("autopilot-restore")].into_iter().chain(key).find(is_changed) {
+        Some(flag) if options.archive_url.is_none() => {
             Err(ExitError::new(format!("--{flag} requires --archive-url")))
         }
         _ => Ok(()),
     }
 }
 
-fn add_backups(
-    settings: &Settings,
-    config: &mut AutopilotConfig,
-    logger: &Logger,
-) -> Result<(), ExitError> {
-    if let Some(backups) = StoredBackups::of(settings, logger)? {
-        config.restore_from = backups.source.as_ref().map(|source| source.request.clone());
-        config.backups = Some(Arc::new(backups));
-    }
-    Ok(())
-}
-
-/// Whether a flag differs from its default. Templates set flags to that.
-fn is_changed(settings: &Settings, name: &str) -> bool {
-    flag(name).is_some_and(|flag| settings.text(name) != flag.default)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::{Invocation, config};
+    use crate::server::config;
     use keel_server::config::InitialMembership;
 
     const PEERS: &str = "--autopilot-peers=http://a:1,http://b:1";
 
     fn read(args: &[&str]) -> Result<Config, String> {
-        let args = args.iter().map(|arg| (*arg).to_owned());
-        let Ok(Invocation::Serve(settings)) = Settings::read(args, []) else { panic!("flags") };
-        config(&settings).map_err(|error| error.line)
+        config(&Settings::of_line(args)).map_err(|error| error.line)
     }
 
     #[test]

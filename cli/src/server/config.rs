@@ -1,35 +1,27 @@
-//! Turns the settings into the server's configuration, with etcd's checks.
+//! From the flags' values to the server's configuration, with etcd's checks.
 
-use super::archive::archive;
-use super::authentication::authentication;
-use super::autopilot::{self, autopilot, overruled};
+use super::compaction::{self, auto_compaction};
 use super::discovery::{self, has_begun};
-use super::gates::FeatureGates;
+use super::flags::{FlagText, Options};
 use super::log::logs;
 use super::remarks::{WATCH_PROGRESS_MIN, remarks};
 use super::settings::Settings;
-use super::{shadow, tls};
+use super::tls::PortsTls;
+use super::{archive, authentication, autopilot, runtime, shadow};
 use keel_core::NodeId;
-use keel_core::limits::LEADER_PRIORITY_MAX;
+use keel_core::limits::{LEADER_PRIORITY_DEFAULT, LEADER_PRIORITY_MAX};
 use keel_core::members::Cluster;
-use keel_core::node::AutoCompaction;
 use keel_core::planner::FileOptions;
-use keel_host::disk::CommitMethod;
-use keel_host::tls::Credentials;
-use keel_process::listen_address;
 use keel_server::api::{Access, CLUSTER_VERSION};
 use keel_server::config::{
-    CompactionPace, Config, CorruptionChecks, DRAIN, InitialMembership, Limits, Listen,
-    PEERS_RESTRICTED, QUOTA_DEFAULT, RecorderConfig, RollbackSetting, check_intervals,
+    Config, CorruptionChecks, InitialMembership, Limits, MemberConfig, QUOTA_DEFAULT,
+    RecorderConfig, RollbackSetting, check_intervals,
 };
 use keel_server::telemetry::spans::{RATE_MAX, Tracing};
 use keel_server::telemetry::timing::SlowThresholds;
-use keel_tools::duration;
 use keel_tools::exit::ExitError;
 use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
-use keel_wire::messages::urls::split_host_port;
-use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use serde_json::Value;
 use std::time::Duration;
 
 /// Minimum size of a recording, in bytes.
@@ -37,342 +29,176 @@ const RECORDER_MIN: u64 = 8 * 1024 * 1024;
 /// Number of requests that may wait for the driver.
 const INBOX: usize = 16_384;
 
-/// Checks all settings.
-pub fn config(settings: &Settings) -> Result<Config, ExitError> {
-    if settings.is_explicit(flag!("listen-client-urls"))
-        && !settings.is_decided(flag!("advertise-client-urls"))
-    {
-        return Err(ExitError::new(
-            "--advertise-client-urls is required when --listen-client-urls is set explicitly",
-        ));
+/// Settings that are valid, and fit each other and the data directory.
+///
+/// `check-flags` ends here, and the chart runs it without the members' secrets. So nothing up to here changes
+/// anything, asks the network, or reads a file that a flag names.
+pub(super) struct CheckedConfig {
+    pub(super) options: Options,
+    pub(super) tls: PortsTls,
+    /// It lacks what [`with_files`](CheckedConfig::with_files) adds.
+    config: MemberConfig,
+}
+
+impl CheckedConfig {
+    pub(super) fn of(settings: &Settings) -> Result<CheckedConfig, ExitError> {
+        CheckedConfig::of_options(Options::of(&autopilot::overruled(settings))?)
     }
-    let settings = &overruled(settings);
-    let autopilot = autopilot(settings)?;
-    discovery::check(settings)?;
-    let name = settings.text(flag!("name")).to_owned();
-    let client_urls = advertised(settings, flag!("advertise-client-urls"))?;
-    let peer_urls = advertised(settings, flag!("initial-advertise-peer-urls"))?;
-    let listen_peer = listened(settings, flag!("listen-peer-urls"))?;
-    let initial = initial(settings)?;
-    let gates = FeatureGates::of(settings)?;
-    let (cluster, id) = cluster(settings, &name, &peer_urls)?;
-    let (log, audit) = logs(settings)?;
-    let data_dir = settings.data_dir();
-    let request_bytes = settings.parsed(flag!("max-request-bytes"))?;
-    let limits = Limits {
-        request_bytes,
-        memory_bytes: memory_budget(settings, request_bytes)?,
-        txn_ops: settings.parsed(flag!("max-txn-ops"))?,
-        concurrent_streams: settings.parsed(flag!("max-concurrent-streams"))?,
-        keepalive_interval: settings.duration(flag!("grpc-keepalive-interval"))?,
-        keepalive_timeout: settings.duration(flag!("grpc-keepalive-timeout"))?,
-        inbox: INBOX,
-        slow: SlowThresholds {
-            unary: settings.duration(flag!("warning-unary-request-duration"))?,
-            apply: settings.duration(flag!("warning-apply-duration"))?,
+
+    pub(super) fn of_options(options: Options) -> Result<CheckedConfig, ExitError> {
+        shadow::check(&options)?;
+        if options.written.is_explicit(flag!("listen-client-urls"))
+            && !options.written.is_decided(flag!("advertise-client-urls"))
+        {
+            return Err(ExitError::new(
+                "--advertise-client-urls is required when --listen-client-urls is set explicitly",
+            ));
+        }
+        let autopilot = autopilot::autopilot(&options)?;
+        discovery::check(&options)?;
+        archive::check(&options)?;
+        runtime::check(&options)?;
+        let mut config = member_config(&options, Config { autopilot, ..base_config(&options)? });
+        let tls = PortsTls::of(&options, &config)?;
+        config.tls = tls.credentials(&options);
+        Ok(CheckedConfig { options, tls, config })
+    }
+
+    /// The configuration, with the keys and passwords that the flags name, and the archive.
+    pub(super) fn with_files(&self) -> Result<MemberConfig, ExitError> {
+        let (options, mut config) = (&self.options, self.config.clone());
+        if let Some(autopilot) = &mut config.autopilot {
+            autopilot::read_files(options, autopilot)?;
+        }
+        config.authentication.tokens = authentication::tokens(options)?;
+        config.archive = archive::open(options)?;
+        let is_restricted = super::tls::are_peers_restricted(options);
+        config.has_open_peer_port = !is_restricted;
+        config.shown.push((String::from("peers-restricted"), is_restricted.into()));
+        Ok(config)
+    }
+
+    /// What a health check needs to reach the server.
+    pub(super) fn for_health_check(self) -> Config {
+        let mut config = self.config.base;
+        config.tls.to_clients = Some(self.tls.to_itself());
+        config
+    }
+}
+
+fn member_config(options: &Options, base: Config) -> MemberConfig {
+    let mut config = MemberConfig::new(base);
+    config.leader_priority = options.leader_priority;
+    config.redirects_clients = options.redirect_clients;
+    config.disconnects_clients = options.disconnect_clients;
+    config.compacts_at_quota = options.compact_at_quota;
+    config.skips_syncs = options.unsafe_no_fsync;
+    config.owns_process = true;
+    config
+}
+
+fn base_config(options: &Options) -> Result<Config, ExitError> {
+    let (cluster, id) = cluster(options)?;
+    let (log, audit) = logs(options)?;
+    let node = node(options, id, cluster.id)?;
+    Ok(Config {
+        wal_dir: options.wal_dir.clone(),
+        listen_client: options.listen_client_urls.clone(),
+        listen_client_http: options.listen_client_http_urls.clone(),
+        listen_metrics: options.listen_metrics_urls.clone(),
+        listen_peer: options.listen_peer_urls.clone(),
+        // As in etcd, a member without data has no others to forget, and starts as without the flag.
+        initial: match options.force_new_cluster && has_begun(options) {
+            true => InitialMembership::Alone,
+            false => options.initial_cluster_state,
         },
-        extensive: settings.text(flag!("metrics")) == "extensive",
-        access: access(settings)?,
-        watch_progress: watch_progress(settings)?,
-    };
-    let config = Config {
-        data_dir,
-        wal_dir: Some(settings.text(flag!("wal-dir")))
-            .filter(|dir| !dir.is_empty())
-            .map(PathBuf::from),
-        listen_client: listened(settings, flag!("listen-client-urls"))?,
-        listen_client_http: listened(settings, flag!("listen-client-http-urls"))?,
-        listen_metrics: listened(settings, flag!("listen-metrics-urls"))?,
-        listen_peer,
-        initial,
-        self_repair: settings.parsed(flag!("self-repair"))?,
-        repair_from: optional(
-            settings,
-            flag!("self-repair-from"),
-            keel_wire::messages::urls::list,
-        )?
-        .unwrap_or_default(),
-        autopilot,
-        way_back: rollback(settings)?,
-        stay_resident: settings.parsed(flag!("memory-mlock"))?,
-        checks: CorruptionChecks {
-            // It makes each voter hash its database, and would end a shadow that has something to report.
-            at_start: gates.on("InitialCorruptCheck") && !shadow::is_on(settings),
-            every: settings.duration(flag!("corrupt-check-time"))?,
-            compactions: between_compaction_checks(settings, &gates)?,
-        },
-        compaction_pace: compaction_pace(settings)?,
-        advertise_peer_urls: peer_urls,
-        node: node(settings, &gates, id, cluster.id, name, client_urls)?,
-        cluster,
+        self_repair: options.self_repair,
+        repair_from: options.self_repair_from.clone(),
+        way_back: rollback(options)?,
+        stay_resident: options.memory_mlock,
+        checks: corruption_checks(options),
+        compaction_pace: compaction::pace(options),
+        advertise_peer_urls: options.initial_advertise_peer_urls.clone(),
         files: FileOptions {
-            segments_kept: settings.parsed(flag!("max-wals"))?,
-            checkpoints_kept: settings.parsed(flag!("max-snapshots"))?,
+            segments_kept: options.max_wals,
+            checkpoints_kept: options.max_snapshots,
             ..FileOptions::default()
         },
-        shards: NonZeroUsize::MIN,
-        limits,
-        authentication: authentication(settings)?,
+        limits: limits(options)?,
         log,
         audit,
-        archive: archive(settings)?,
-        tls: Credentials::default(),
-        shown: shown(settings),
-        remarks: remarks(settings, gates.moot)?,
-        gates: gates.all,
-        drain: DRAIN,
-        defragment_from: settings
-            .parsed::<u64>(flag!("bootstrap-defrag-threshold-megabytes"))?
-            .saturating_mul(1024 * 1024),
-        backend: commit_method(settings)?,
-        tracing: tracing(settings)?,
-        recording: recording(settings)?,
-    };
-    tls::secured(settings, config.with_leader_priority(leader_priority(settings)?))
-}
-
-fn leader_priority(settings: &Settings) -> Result<u8, ExitError> {
-    let name = flag!("leader-priority");
-    let priority = settings.parsed(name).ok().filter(|priority| *priority <= LEADER_PRIORITY_MAX);
-    priority.ok_or_else(|| settings.invalid(name, &format!("must be 0 to {LEADER_PRIORITY_MAX}")))
-}
-
-fn commit_method(settings: &Settings) -> Result<CommitMethod, ExitError> {
-    match settings.text(flag!("wal-commit")).to_ascii_lowercase().as_str() {
-        "auto" | "" => Ok(CommitMethod::Auto),
-        "map" => Ok(CommitMethod::Map),
-        "write" => Ok(CommitMethod::Pwrite),
-        other => Err(ExitError::new(format!(
-            "unknown --wal-commit {other:?}, supported values map, write, auto"
-        ))),
-    }
-}
-
-/// Further settings for the first log line.
-fn shown(settings: &Settings) -> Vec<(String, serde_json::Value)> {
-    let flags = [
-        flag!("initial-cluster-state"),
-        flag!("initial-cluster-token"),
-        flag!("auto-compaction-mode"),
-    ];
-    let mut shown = flags.map(|flag| (flag.to_owned(), settings.text(flag).into())).to_vec();
-    // As in etcd, another value has no effect.
-    shown.push((String::from("v2-deprecation"), "write-only".into()));
-    shown.push((PEERS_RESTRICTED.to_owned(), are_peers_restricted(settings).into()));
-    shown
-}
-
-/// Whether a peer needs a certificate that a client does not have.
-fn are_peers_restricted(settings: &Settings) -> bool {
-    let names = [flag!("peer-cert-allowed-cn"), flag!("peer-cert-allowed-hostname")];
-    let has_names = names.iter().any(|flag| !settings.text(flag).is_empty());
-    let [peers, clients] = [flag!("peer-trusted-ca-file"), flag!("trusted-ca-file")]
-        .map(|flag| pem_blocks(settings.text(flag)));
-    let is_plain = settings.text(flag!("listen-peer-urls")).contains("http://");
-    !is_plain && (has_names || !peers.is_empty() && !peers.iter().any(|it| clients.contains(it)))
-}
-
-/// The blocks of a PEM file, without white space. TLS reports a file that cannot be read.
-fn pem_blocks(path: &str) -> Vec<String> {
-    let text = std::fs::read_to_string(path).unwrap_or_default();
-    let blocks = text.split("-----BEGIN").skip(1).filter_map(|rest| rest.split("-----END").next());
-    blocks.map(|block| block.split_whitespace().collect()).collect()
-}
-
-/// The interval of progress notifications. As in etcd, zero means the default, and there is a
-/// shortest one: clients would be busy with nothing else.
-fn watch_progress(settings: &Settings) -> Result<Duration, ExitError> {
-    Ok(match settings.duration(flag!("watch-progress-notify-interval"))? {
-        Duration::ZERO => keel_core::limits::WATCH_PROGRESS_INTERVAL,
-        every => every.max(WATCH_PROGRESS_MIN),
+        gates: options.feature_gates.all.clone(),
+        shown: shown(options),
+        remarks: remarks(options),
+        defragment_from: options.bootstrap_defrag_threshold_megabytes.saturating_mul(1024 * 1024),
+        backend: options.wal_commit,
+        tracing: tracing(options)?,
+        recording: recording(options)?,
+        ..Config::new(options.data_dir(), node, cluster, authentication::passwords(options))
     })
 }
 
-/// Where to send traces; `None` if tracing is off.
-fn tracing(settings: &Settings) -> Result<Option<Tracing>, ExitError> {
-    if !settings.parsed::<bool>(flag!("enable-distributed-tracing"))? {
-        return Ok(None);
-    }
-    let refused = |why: &str| {
-        ExitError::new(format!("distributed tracing configurition is not valid: ({why})"))
-    };
-    let rate = match settings.parsed::<i64>(flag!("distributed-tracing-sampling-rate"))? {
-        ..0 => return Err(refused("tracing sampling rate must be positive")),
-        rate => u32::try_from(rate).ok().filter(|rate| *rate <= RATE_MAX),
-    };
-    let bound = || refused(&format!("tracing sampling rate must be less than {RATE_MAX}"));
-    Ok(Some(Tracing {
-        address: settings.text(flag!("distributed-tracing-address")).to_owned(),
-        service: settings.text(flag!("distributed-tracing-service-name")).to_owned(),
-        instance: settings.text(flag!("distributed-tracing-instance-id")).to_owned(),
-        rate: rate.ok_or_else(bound)?,
-    }))
-}
-
-/// How often a leader compares the hashes of compactions; zero for never.
-fn between_compaction_checks(
-    settings: &Settings,
-    gates: &FeatureGates,
-) -> Result<Duration, ExitError> {
-    let every = settings.duration(flag!("compact-hash-check-time"))?;
-    if every.is_zero() {
-        return Err(ExitError::new("--compact-hash-check-time must be >0 (set to 0s)"));
-    }
-    Ok(if gates.on("CompactHashCheck") { every } else { Duration::ZERO })
-}
-
-fn memory_budget(settings: &Settings, request_bytes: usize) -> Result<usize, ExitError> {
-    let limit = settings.parsed(flag!("memory-limit-bytes"))?;
-    match (limit, settings.parsed(flag!("client-memory-bytes"))?) {
-        (0, quarter) => keel_process::client_memory(quarter, request_bytes),
-        (limit, 0) => keel_process::budget_within(limit, request_bytes),
-        _ => Err("--memory-limit-bytes replaces --client-memory-bytes: set only one".into()),
-    }
-    .map_err(ExitError::new)
-}
-
-/// The pauses of compactions, if there are any.
-fn compaction_pace(settings: &Settings) -> Result<Option<CompactionPace>, ExitError> {
-    let pause = settings.duration(flag!("compaction-sleep-interval"))?;
-    let versions: i64 = settings.parsed(flag!("compaction-batch-limit"))?;
-    // As in etcd, zero means the default.
-    let versions = u64::try_from(versions).ok().filter(|versions| *versions > 0).unwrap_or(1000);
-    Ok((!pause.is_zero()).then_some(CompactionPace { versions, pause }))
-}
-
-/// The access rules for HTTP requests.
-fn access(settings: &Settings) -> Result<Access, ExitError> {
-    let origins = match settings.text(flag!("cors")) {
-        "*" => Ok(vec![String::from("*")]),
-        origins => origins.split(',').map(keel_wire::messages::urls::normalize_url).collect(),
-    };
-    let hosts = settings.text(flag!("host-whitelist")).split(',').map(String::from).collect();
-    let origins = origins.map_err(|why: String| settings.invalid(flag!("cors"), &why))?;
-    Ok(Access { hosts, origins, gateway: settings.parsed(flag!("enable-grpc-gateway"))? })
-}
-
-/// The flight recorder's directory and size.
-fn recording(settings: &Settings) -> Result<Option<RecorderConfig>, ExitError> {
-    let dir = settings.text(flag!("recorder-dir"));
-    if dir.is_empty() {
-        if settings.is_set(flag!("recorder-size")) {
-            return Err(ExitError::new("--recorder-size requires --recorder-dir"));
-        }
-        return Ok(None);
-    }
-    let bytes: u64 = settings.parsed(flag!("recorder-size"))?;
-    if (1..RECORDER_MIN).contains(&bytes) {
-        return Err(ExitError::new(format!(
-            "--recorder-size[{bytes}] is too small, and should be at least {RECORDER_MIN} bytes"
-        )));
-    }
-    Ok(Some(RecorderConfig { dir: PathBuf::from(dir), bytes }))
-}
-
-fn node(
-    settings: &Settings,
-    gates: &FeatureGates,
-    id: NodeId,
-    cluster_id: u64,
-    name: String,
-    client_urls: Vec<String>,
-) -> Result<keel_core::Config, ExitError> {
-    let heartbeat = Duration::from_millis(settings.parsed(flag!("heartbeat-interval"))?);
-    let election = Duration::from_millis(settings.parsed(flag!("election-timeout"))?);
-    check_intervals(heartbeat, election)?;
-    let quota: i64 = settings.parsed(flag!("quota-backend-bytes"))?;
+fn node(options: &Options, id: NodeId, cluster_id: u64) -> Result<keel_core::Config, ExitError> {
+    check_intervals(options.heartbeat_interval, options.election_timeout)?;
+    let quota = options.quota_backend_bytes;
     Ok(keel_core::Config {
         id,
         cluster_id,
-        name,
-        client_urls,
+        name: options.name.clone(),
+        client_urls: options.advertise_client_urls.clone(),
         version: CLUSTER_VERSION.to_owned(),
-        heartbeat,
-        election,
-        pre_vote: settings.parsed(flag!("pre-vote"))?,
-        snapshot_count: settings.parsed(flag!("snapshot-count"))?,
-        catch_up_entries: settings.parsed(flag!("snapshot-catchup-entries"))?,
+        heartbeat: options.heartbeat_interval,
+        election: options.election_timeout,
+        pre_vote: options.pre_vote,
+        snapshot_count: options.snapshot_count,
+        catch_up_entries: options.snapshot_catchup_entries,
         append_bytes: keel_core::limits::APPEND_BYTES_MAX,
-        lease_checkpoint: gates.on("LeaseCheckpoint"),
+        lease_checkpoint: options.feature_gates.on("LeaseCheckpoint"),
         quota_bytes: if quota == 0 { QUOTA_DEFAULT } else { quota },
-        strict_reconfig: settings.parsed(flag!("strict-reconfig-check"))?,
+        strict_reconfig: options.strict_reconfig_check,
         // The autopilot removes a member that has lost its files, and takes it back as a learner.
-        learners_max: usize::from(autopilot::is_on(settings))
-            .max(settings.parsed(flag!("max-learners"))?),
-        auto_compaction: auto_compaction(settings)?,
+        learners_max: options.max_learners.max(options.autopilot_peers.is_some().into()),
+        auto_compaction: auto_compaction(options)?,
     })
 }
 
-fn auto_compaction(settings: &Settings) -> Result<AutoCompaction, ExitError> {
-    let retention = settings.text(flag!("auto-compaction-retention"));
-    let bad = |why: &str| ExitError::new(format!("error parsing CompactionRetention: {why}"));
-    match settings.text(flag!("auto-compaction-mode")) {
-        "revision" => match retention.parse::<i64>() {
-            Ok(0) => Ok(AutoCompaction::Off),
-            Ok(kept) if kept > 0 => Ok(AutoCompaction::Revision(kept)),
-            Err(_) if duration::parse(retention) == Some(Duration::ZERO) => Ok(AutoCompaction::Off),
-            // etcd takes a time, too, and its nanoseconds for a number of revisions.
-            Err(_) => duration::parse(retention)
-                .and_then(|time| i64::try_from(time.as_nanos()).ok())
-                .map(AutoCompaction::Revision)
-                .ok_or_else(|| bad(retention)),
-            _ => Err(bad(retention)),
-        },
-        "periodic" => {
-            // A plain number means hours. A negative time turns compaction off.
-            let period = match retention.parse::<i64>() {
-                Ok(hours) => u64::try_from(hours).ok().map(|hours| hours.saturating_mul(3600)),
-                Err(_) => None,
-            };
-            let period = match (period, retention.strip_prefix('-')) {
-                (Some(seconds), _) => Some(Duration::from_secs(seconds)),
-                (None, Some(time)) => duration::parse(time).map(|_| Duration::ZERO),
-                (None, None) => duration::parse(retention),
-            };
-            match period {
-                Some(Duration::ZERO) => Ok(AutoCompaction::Off),
-                Some(period) => Ok(AutoCompaction::Periodic(period)),
-                None => Err(bad(retention)),
-            }
-        }
-        other => Err(ExitError::new(format!("unknown auto-compaction-mode {other:?}"))),
-    }
+pub(super) fn millis(flag: FlagText<'_>) -> Result<Duration, ExitError> {
+    flag.plain().map(Duration::from_millis)
+}
+
+pub(super) fn leader_priority(flag: FlagText<'_>) -> Result<u8, ExitError> {
+    let priority = flag.text().parse().ok().filter(|priority| *priority <= LEADER_PRIORITY_MAX);
+    priority.ok_or_else(|| flag.invalid(format!("must be 0 to {LEADER_PRIORITY_MAX}")))
 }
 
 /// The cluster that a member with an empty disk starts in, and the member's id. A member that has
 /// started before knows both from its directory, so an outdated or missing list does no harm there,
 /// as in etcd; the members on it can still be asked for a lost state.
-fn cluster(
-    settings: &Settings,
-    name: &str,
-    peer_urls: &[String],
-) -> Result<(Cluster, NodeId), ExitError> {
-    let written = match settings.text(flag!("initial-cluster")) {
-        "" => peer_urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(","),
-        written => written.to_owned(),
-    };
-    let token = settings.text(flag!("initial-cluster-token"));
+fn cluster(options: &Options) -> Result<(Cluster, NodeId), ExitError> {
+    let token = &options.initial_cluster_token;
+    let written = options.initial_cluster.clone().unwrap_or_else(|| own_member_list(options));
     let initial = InitialCluster::parse(&written);
     let begins = |initial: &InitialCluster| {
-        let mine = initial.urls_of(name)?;
+        let mine = initial.urls_of(&options.name)?;
         Ok((initial.cluster(token)?, member_id(mine, token)))
     };
     match initial.as_ref().map_err(String::clone).and_then(begins) {
-        Err(_) if has_begun(settings) => {
+        Err(_) if has_begun(options) => {
             let named = initial.and_then(|initial| initial.cluster(token));
-            Ok((named.unwrap_or_default(), member_id(peer_urls, token)))
+            Ok((named.unwrap_or_default(), member_id(&options.initial_advertise_peer_urls, token)))
         }
         found => found.map_err(ExitError::new),
     }
 }
 
-/// Whether a member with an empty disk starts a new cluster or joins one.
-fn initial(settings: &Settings) -> Result<InitialMembership, ExitError> {
-    // As in etcd, a member without data has no others to forget, and starts as without the flag.
-    if settings.parsed(flag!("force-new-cluster"))? && has_begun(settings) {
-        return Ok(InitialMembership::Alone);
-    }
-    match settings.text(flag!("initial-cluster-state")) {
+/// This member alone, in the format of `--initial-cluster`.
+pub(super) fn own_member_list(options: &Options) -> String {
+    let urls = options.initial_advertise_peer_urls.iter();
+    urls.map(|url| format!("{}={url}", options.name)).collect::<Vec<_>>().join(",")
+}
+
+pub(super) fn cluster_state(flag: FlagText<'_>) -> Result<InitialMembership, ExitError> {
+    match flag.text() {
         "new" => Ok(InitialMembership::New),
         "existing" => Ok(InitialMembership::Existing),
         other => Err(ExitError::syntax(format!(
@@ -381,42 +207,64 @@ fn initial(settings: &Settings) -> Result<InitialMembership, ExitError> {
     }
 }
 
-fn advertised(settings: &Settings, flag: &'static str) -> Result<Vec<String>, ExitError> {
-    let urls = keel_wire::messages::urls::list(settings.text(flag));
-    let urls = urls.map_err(|why| ExitError::new(format!("--{flag}: {why}")))?;
-    match urls.iter().find(|url| split_host_port(url).0.is_empty()) {
-        Some(url) => Err(ExitError::new(format!("--{flag}: unexpected empty host ({url})"))),
-        None => Ok(urls),
+fn limits(options: &Options) -> Result<Limits, ExitError> {
+    Ok(Limits {
+        request_bytes: options.max_request_bytes,
+        memory_bytes: memory_budget(options)?,
+        txn_ops: options.max_txn_ops,
+        concurrent_streams: options.max_concurrent_streams,
+        keepalive_interval: options.grpc_keepalive_interval,
+        keepalive_timeout: options.grpc_keepalive_timeout,
+        inbox: INBOX,
+        slow: SlowThresholds {
+            unary: options.warning_unary_request_duration,
+            apply: options.warning_apply_duration,
+        },
+        extensive: options.metrics == "extensive",
+        access: Access {
+            hosts: options.host_whitelist.clone(),
+            origins: options.cors.clone(),
+            gateway: options.enable_grpc_gateway,
+        },
+        // As in etcd, there is a shortest interval: clients would be busy with nothing else.
+        watch_progress: match options.watch_progress_notify_interval {
+            Duration::ZERO => keel_core::limits::WATCH_PROGRESS_INTERVAL,
+            every => every.max(WATCH_PROGRESS_MIN),
+        },
+    })
+}
+
+fn memory_budget(options: &Options) -> Result<usize, ExitError> {
+    match (options.memory_limit_bytes, options.client_memory_bytes) {
+        (0, quarter) => keel_process::client_memory(quarter, options.max_request_bytes),
+        (limit, 0) => keel_process::budget_within(limit, options.max_request_bytes),
+        _ => Err("--memory-limit-bytes replaces --client-memory-bytes: set only one".into()),
+    }
+    .map_err(ExitError::new)
+}
+
+fn corruption_checks(options: &Options) -> CorruptionChecks {
+    CorruptionChecks {
+        // It makes each voter hash its database, and would end a shadow that has something to report.
+        at_start: options.feature_gates.on("InitialCorruptCheck") && !shadow::is_on(options),
+        every: options.corrupt_check_time,
+        compactions: match options.feature_gates.on("CompactHashCheck") {
+            true => options.compact_hash_check_time,
+            false => Duration::ZERO,
+        },
     }
 }
 
-fn listened(settings: &Settings, flag: &'static str) -> Result<Vec<Listen>, ExitError> {
-    let mut all = Vec::new();
-    for text in settings.text(flag).split(',').filter(|text| !text.trim().is_empty()) {
-        let refused = |why: String| ExitError::new(format!("--{flag}: {why}"));
-        let url = keel_wire::messages::urls::normalize_url(text).map_err(refused)?;
-        let addr = listen_address(&url).map_err(refused)?;
-        if all.iter().all(|one: &Listen| one.url != url) {
-            all.push(Listen { url, addr });
-        }
+pub(super) fn hash_check_time(flag: FlagText<'_>) -> Result<Duration, ExitError> {
+    match flag.plain()? {
+        Duration::ZERO => Err(ExitError::new("--compact-hash-check-time must be >0 (set to 0s)")),
+        every => Ok(every),
     }
-    Ok(all)
-}
-
-/// The value of a flag that may be empty.
-fn optional<T>(
-    settings: &Settings,
-    name: &'static str,
-    read: impl Fn(&str) -> Result<T, String>,
-) -> Result<Option<T>, ExitError> {
-    let text = Some(settings.text(name).trim()).filter(|text| !text.is_empty());
-    text.map(read).transpose().map_err(|why| settings.invalid(name, &why))
 }
 
 /// Neither of the flag's two names wins over the other, since `off` deletes etcd's files.
-fn rollback(settings: &Settings) -> Result<Option<RollbackSetting>, ExitError> {
-    let read = |name| optional(settings, name, |text| Ok(text.parse::<RollbackSetting>()?));
-    match (read(flag!("etcd-rollback"))?, read(flag!("way-back"))?) {
+fn rollback(options: &Options) -> Result<Option<RollbackSetting>, ExitError> {
+    match (options.etcd_rollback, options.way_back) {
         (Some(new), Some(old)) if new != old => Err(ExitError::new(
             "--etcd-rollback and its older name --way-back differ: set only one",
         )),
@@ -424,15 +272,70 @@ fn rollback(settings: &Settings) -> Result<Option<RollbackSetting>, ExitError> {
     }
 }
 
+pub(super) fn rollback_mode(flag: FlagText<'_>) -> Result<Option<RollbackSetting>, ExitError> {
+    let text = Some(flag.text().trim()).filter(|text| !text.is_empty());
+    text.map(str::parse).transpose().map_err(|why| flag.invalid(why))
+}
+
+/// Where to send traces; `None` if tracing is off.
+fn tracing(options: &Options) -> Result<Option<Tracing>, ExitError> {
+    if !options.enable_distributed_tracing {
+        return Ok(None);
+    }
+    Ok(Some(Tracing {
+        address: options.distributed_tracing_address.clone(),
+        service: options.distributed_tracing_service_name.clone(),
+        instance: options.distributed_tracing_instance_id.clone(),
+        rate: options.distributed_tracing_sampling_rate.clone()?,
+    }))
+}
+
+pub(super) fn sampling_rate(flag: FlagText<'_>) -> Result<u32, ExitError> {
+    let rate: i64 = flag.plain()?;
+    let why = match u32::try_from(rate) {
+        Ok(rate @ ..=RATE_MAX) => return Ok(rate),
+        _ if rate < 0 => String::from("tracing sampling rate must be positive"),
+        _ => format!("tracing sampling rate must be less than {RATE_MAX}"),
+    };
+    Err(ExitError::new(format!("distributed tracing configurition is not valid: ({why})")))
+}
+
+/// The flight recorder's directory and size.
+fn recording(options: &Options) -> Result<Option<RecorderConfig>, ExitError> {
+    match (options.recorder_dir.clone(), options.recorder_size) {
+        (None, _) if options.written.is_set(flag!("recorder-size")) => {
+            Err(ExitError::new("--recorder-size requires --recorder-dir"))
+        }
+        (Some(_), bytes @ 1..RECORDER_MIN) => Err(ExitError::new(format!(
+            "--recorder-size[{bytes}] is too small, and should be at least {RECORDER_MIN} bytes"
+        ))),
+        (dir, bytes) => Ok(dir.map(|dir| RecorderConfig { dir, bytes })),
+    }
+}
+
+/// Further settings for the first log line.
+fn shown(options: &Options) -> Vec<(String, Value)> {
+    let flags = [
+        flag!("initial-cluster-state"),
+        flag!("initial-cluster-token"),
+        flag!("auto-compaction-mode"),
+    ];
+    let mut shown = flags.map(|flag| (flag.to_owned(), options.written.text(flag).into())).to_vec();
+    // As in etcd, another value has no effect.
+    shown.push((String::from("v2-deprecation"), "write-only".into()));
+    if options.leader_priority != LEADER_PRIORITY_DEFAULT {
+        shown.push((String::from("leader-priority"), options.leader_priority.into()));
+    }
+    shown
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::settings::Invocation;
+    use crate::server::{Invocation, config};
 
     fn read(arg: &str) -> Config {
-        let args = [arg, "--data-dir=/nowhere/data"].map(String::from);
-        let Ok(Invocation::Serve(settings)) = Settings::read(args, []) else { panic!("flags") };
-        config(&settings).expect("etcd takes it")
+        config(&Settings::of_line(&[arg, "--data-dir=/nowhere/data"])).expect("etcd takes it")
     }
 
     #[test]
@@ -440,7 +343,7 @@ mod tests {
         let mode = |arg: &str, variable: &str| {
             let read = Settings::read([arg.into()], [(variable.into(), "3.6".into())]);
             let Ok(Invocation::Serve(settings)) = read else { panic!("{read:?}") };
-            rollback(&settings).map_err(|error| error.line)
+            config(&settings).map(|config| config.way_back).map_err(|error| error.line)
         };
         let enabled = Some("3.6".parse::<RollbackSetting>().expect("a version"));
         let file = tempfile::NamedTempFile::new().expect("there is room");
@@ -474,27 +377,76 @@ mod tests {
     }
 
     #[test]
-    fn history_is_kept_for_hours_times_or_revisions() {
-        let kept = |mode: &str, retention: &str| {
-            let args = [
-                format!("--auto-compaction-mode={mode}"),
-                format!("--auto-compaction-retention={retention}"),
-            ];
-            let Ok(Invocation::Serve(settings)) = Settings::read(args, []) else { panic!("flags") };
-            auto_compaction(&settings).ok()
-        };
-        let periodic = |seconds| Some(AutoCompaction::Periodic(Duration::from_secs(seconds)));
-        for (mode, retention, expected) in [
-            ("periodic", "8", periodic(8 * 3600)),
-            ("periodic", "30m", periodic(1800)),
-            ("periodic", "-1h", Some(AutoCompaction::Off)),
-            ("periodic", "-1", None),
-            ("revision", "1000", Some(AutoCompaction::Revision(1000))),
-            ("revision", "1us", Some(AutoCompaction::Revision(1000))),
-            ("revision", "0s", Some(AutoCompaction::Off)),
-            ("revision", "-1", None),
+    fn a_released_program_passes_all_settings_on() {
+        let member = |arg| MemberConfig::from(read(arg));
+        let usual = member("--name=a");
+        assert!(usual.redirects_clients && usual.has_open_peer_port);
+        assert!(!usual.disconnects_clients && !usual.compacts_at_quota && !usual.skips_syncs);
+        assert_eq!(member("--leader-priority=7").leader_priority, 7);
+        assert!(!member("--redirect-clients=false").redirects_clients);
+        assert!(member("--disconnect-clients").disconnects_clients);
+        assert!(member("--compact-at-quota").compacts_at_quota);
+        let hasty = member("--unsafe-no-fsync");
+        assert!(hasty.skips_syncs && hasty.gates == usual.gates);
+    }
+
+    #[test]
+    fn a_check_refuses_what_a_start_would() {
+        for line in [
+            "--auto-compaction-retention=7d",
+            "--auto-compaction-mode=daily",
+            "--feature-gates=Typo=true",
+            "--log-level=verbose",
+            "--log-format=xml",
+            "--audit-log-level=some",
+            "--archive-url=nope",
+            "--archive-url=file:///a --archive-recipients=/keys,age1",
+            "--tls-min-version=1.3",
+            "--cipher-suites=FOO",
+            "--auto-tls --self-signed-cert-validity=0",
+            "--listen-peer-urls=https://127.0.0.1:2380",
+            "--runtime=foo",
+            "--wal-commit=foo",
+            "--runtime=glommio --wal-commit=map",
+            "--etcd-rollback=3.9",
+            "--auth-token=foo",
+            "--auth-token=jwt,priv-key=/key,sign-method=XS256",
+            "--auth-token=jwt,pub-key=/key,sign-method=HS256",
+            "--initial-cluster-state=old",
+            "--initial-cluster=other=http://localhost:2380",
+            "--heartbeat-interval=500",
+            "--autopilot-peers=http://a:1 --autopilot-restore-from=/a?revision=0",
+            "--shadow-of=,",
+            "--shadow-of=htps://a:1",
+            "--shadow-of=a:1 --shadow-cert=/cert",
+            "--discovery-token=t --discovery-endpoints=a:1,,b:1",
+            "--discovery-token=t --discovery-endpoints=a:1 --initial-cluster-state=existing",
         ] {
-            assert_eq!(kept(mode, retention), expected, "{mode} {retention}");
+            let args: Vec<_> = line.split(' ').chain(["--data-dir=/nowhere/data"]).collect();
+            assert!(CheckedConfig::of(&Settings::of_line(&args)).is_err(), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_check_needs_no_file_and_makes_none() {
+        let dir = tempfile::tempdir().expect("there is room");
+        for line in [
+            "--auto-tls --peer-auto-tls --wal-dir=@/wal --recorder-dir=@/recorder",
+            "--log-outputs=@/log --audit-log-level=all --audit-log-outputs=@/audit",
+            "--listen-peer-urls=https://127.0.0.1:1 --peer-cert-file=@/cert --peer-key-file=@/key",
+            "--auth-token=jwt,priv-key=@/key,sign-method=RS256",
+            "--archive-url=az://container/etcd --archive-recipients=@/keys",
+            "--autopilot-peers=srv+http://a.invalid --autopilot-size=3 --archive-url=file://@/archive \
+             --autopilot-root-password-file=@/password --archive-identity=@/identity",
+            "--shadow-of=https://a.invalid:1 --shadow-cacert=@/ca --shadow-password-file=@/password",
+            "--discovery-srv=a.invalid",
+            "--log-rotation-config-json={ --distributed-tracing-sampling-rate=-1 --self-signed-cert-validity=0",
+        ] {
+            let args =
+                format!("{line} --data-dir=@/data").replace('@', &dir.path().to_string_lossy());
+            let checked = CheckedConfig::of(&Settings::of_line(&Vec::from_iter(args.split(' '))));
+            assert_eq!(checked.err(), None, "{line}");
+            assert_eq!(dir.path().read_dir().expect("it is there").count(), 0, "{line}");
         }
     }
 }

@@ -4,7 +4,6 @@
 #[cfg(target_os = "linux")]
 mod routes;
 
-use super::flags::flag;
 use super::settings::Settings;
 use keel_wire::messages::urls::split_host_port;
 #[cfg(target_os = "linux")]
@@ -23,9 +22,8 @@ pub(super) fn advertised(settings: Settings) -> Settings {
     for (advertises, listens) in ways {
         let listened = settings.text(listens).split(',').map(|url| split_host_port(url.trim()));
         let port = listened.filter(|(host, _)| *host == "0.0.0.0").find_map(|(_, port)| port);
-        let is_default =
-            flag(advertises).is_some_and(|flag| flag.default == settings.text(advertises));
-        let port = port.filter(|_| is_default).and_then(|port| port.parse().ok());
+        let port =
+            port.filter(|_| !settings.is_changed(advertises)).and_then(|port| port.parse().ok());
         if let Some((port, host)) = port.zip(port.and_then(|_: u16| default_host())) {
             settings = settings.advertising(advertises, SocketAddr::new(host, port));
         }
@@ -42,13 +40,10 @@ fn default_host() -> Option<std::net::IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::settings::Invocation;
     use std::net::UdpSocket;
 
     fn advertised_with(args: &[&str]) -> [String; 2] {
-        let args = args.iter().map(|arg| (*arg).to_owned());
-        let Ok(Invocation::Serve(settings)) = Settings::read(args, []) else { panic!("flags") };
-        let settings = advertised(*settings);
+        let settings = advertised(Settings::of_line(args));
         let text = |name| settings.text(name).to_owned();
         [text("advertise-client-urls"), text("initial-advertise-peer-urls")]
     }

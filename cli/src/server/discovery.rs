@@ -8,19 +8,17 @@
 mod domain;
 mod registry;
 
-use super::settings::Settings;
+use super::flags::Options;
 use keel_storage::WAL_STAND_IN;
 use keel_tools::exit::ExitError;
 use std::fs;
-use std::path::PathBuf;
 
 /// Refuses flags that contradict each other.
-pub(super) fn check(settings: &Settings) -> Result<(), ExitError> {
-    let is_set = |flag| !settings.text(flag).is_empty();
+pub(super) fn check(options: &Options) -> Result<(), ExitError> {
     let ways = [
-        settings.is_set(flag!("initial-cluster")),
-        is_set(flag!("discovery-srv")),
-        is_set(flag!("discovery-endpoints")),
+        options.written.is_set(flag!("initial-cluster")),
+        options.discovery_srv.is_some(),
+        options.discovery_endpoints.is_some(),
     ];
     if ways.into_iter().filter(|way| *way).count() > 1 {
         return Err(ExitError::new(
@@ -28,42 +26,35 @@ pub(super) fn check(settings: &Settings) -> Result<(), ExitError> {
              \"discovery-endpoints\" or \"discovery-srv\"",
         ));
     }
-    if is_set(flag!("discovery-endpoints")) != is_set(flag!("discovery-token")) {
-        return Err(ExitError::new("both --discovery-token and --discovery-endpoints must be set"));
+    match (&options.discovery_endpoints, &options.discovery_token) {
+        (Some(_), Some(_)) if !has_begun(options) => registry::check(options),
+        (Some(_), Some(_)) | (None, None) => Ok(()),
+        _ => Err(ExitError::new("both --discovery-token and --discovery-endpoints must be set")),
     }
-    Ok(())
 }
 
-/// The settings, with the discovered members as `--initial-cluster`; `None` without discovery. A
-/// member that has started before discovers nothing, as in etcd.
-pub(super) fn discovered(settings: Settings) -> Result<Option<Settings>, ExitError> {
-    let is_set = |flag| !settings.text(flag).is_empty();
-    if has_begun(&settings) {
-        return Ok(None);
-    }
-    if is_set(flag!("discovery-srv")) {
-        let members = domain::members(&settings, settings.text(flag!("discovery-srv")))?;
-        return Ok(Some(settings.with(flag!("initial-cluster"), members)));
-    }
-    if is_set(flag!("discovery-token")) {
-        let members = registry::members(&settings)?;
-        let token = settings.text(flag!("discovery-token")).to_owned();
-        return Ok(Some(
-            settings
-                .with(flag!("initial-cluster"), members)
-                .with(flag!("initial-cluster-token"), token),
-        ));
-    }
-    Ok(None)
+/// Sets `--initial-cluster` to the discovered members; `false` without discovery. A member that has
+/// started before discovers nothing, as in etcd.
+pub(super) fn find_members(options: &mut Options) -> Result<bool, ExitError> {
+    options.initial_cluster = Some(match (&options.discovery_srv, &options.discovery_token) {
+        _ if has_begun(options) => return Ok(false),
+        (None, None) => return Ok(false),
+        (Some(domain), _) => domain::members(options, domain)?,
+        (None, Some(token)) => {
+            options.initial_cluster_token.clone_from(token);
+            registry::members(options, token)?
+        }
+    });
+    Ok(true)
 }
 
 /// Whether there is a log, of keel or etcd: a member that failed to start may have left empty
 /// directories.
-pub(super) fn has_begun(settings: &Settings) -> bool {
-    let member = settings.data_dir().join("member");
-    let dirs = match settings.text(flag!("wal-dir")) {
-        "" => vec![member.join("log"), member.join("wal")],
-        dir => vec![PathBuf::from(dir)],
+pub(super) fn has_begun(options: &Options) -> bool {
+    let member = options.data_dir().join("member");
+    let dirs = match &options.wal_dir {
+        None => vec![member.join("log"), member.join("wal")],
+        Some(dir) => vec![dir.clone()],
     };
     let files = dirs.iter().filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten();
     files.map(|file| file.path()).filter(|file| !file.ends_with(WAL_STAND_IN)).any(|file| {
@@ -74,7 +65,7 @@ pub(super) fn has_begun(settings: &Settings) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::settings::Invocation;
+    use crate::server::Settings;
 
     #[test]
     fn only_a_log_tells_that_a_member_has_begun() {
@@ -95,8 +86,8 @@ mod tests {
             if file.starts_with("logs") {
                 args.push(format!("--wal-dir={}/logs", dir.path().display()));
             }
-            let Ok(Invocation::Serve(settings)) = Settings::read(args, []) else { panic!("flags") };
-            assert_eq!(has_begun(&settings), begun, "{file}");
+            let options = Options::of(&Settings::of_line(&args)).expect("they are valid");
+            assert_eq!(has_begun(&options), begun, "{file}");
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Why the process ends, in its log: who reads the configured outputs may never see standard error.
 
+use super::flags::Options;
 use super::log::logs;
 use super::settings::Settings;
 use keel_host::Logger;
@@ -27,7 +28,7 @@ pub(super) fn log_error(logger: &Logger, error: &ExitError) {
 /// Logs that the settings are refused, if they name a log that can be opened. Standard error is left
 /// out: it gets the plain line, and a script that finds a fatal one there may delete the member's data.
 pub(super) fn log_refusal(settings: &Settings, error: &ExitError) {
-    let Ok((mut log, _)) = logs(settings) else { return };
+    let Ok((mut log, _)) = logs(&Options::or_defaults(settings)) else { return };
     log.outputs.retain(|output| *output != LogOutput::Stderr);
     if let Ok(logger) = keel_process::open_logger(&log) {
         log_error(&logger, error);

@@ -1,14 +1,18 @@
-//! Every server flag, declared once: its name, type, default, place in a file and help. The command
+//! Every server flag, declared once: its name, default, place in a file, help and parser. The command
 //! line, the environment, the configuration file, `--help` and `docs/reference/configuration.md` come from here.
 //!
 //! No flag is ignored in silence. One whose feature does not exist is refused when it is set to anything
 //! but its default; one that tunes what this server does without is accepted, and the log says so.
 
 mod experimental;
+#[macro_use]
+mod row;
 mod table;
 
 pub(super) use experimental::{ExperimentalFlag, Successor, experimental_flags};
+pub(super) use row::FlagText;
 pub use table::GROUPS;
+pub(super) use table::Options;
 
 /// How a flag's value is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,13 +61,8 @@ pub struct Flag {
 }
 
 impl Flag {
-    const fn new(
-        kind: Kind,
-        name: &'static str,
-        default: &'static str,
-        help: &'static str,
-    ) -> Flag {
-        Flag { name, kind, default, does: FlagEffect::Acts, file: &[], help }
+    const fn new(kind: Kind, name: &'static str, default: &'static str) -> Flag {
+        Flag { name, kind, default, does: FlagEffect::Acts, file: &[], help: "" }
     }
 
     /// A flag that a file names otherwise.

@@ -1,10 +1,7 @@
 //! `--feature-gates`: etcd's feature gates, and their effect here.
 
-use super::settings::Settings;
-use keel_server::config::{
-    COMPACT_AT_QUOTA, DISCONNECT_CLIENTS, FeatureGate, NO_REDIRECTS, SET_MEMBER_LOCAL_ADDR,
-    UNSAFE_NO_FSYNC,
-};
+use super::flags::FlagText;
+use keel_server::config::{FeatureGate, SET_MEMBER_LOCAL_ADDR};
 use keel_tools::command_line::values::boolean;
 use keel_tools::exit::ExitError;
 
@@ -63,18 +60,8 @@ pub(super) struct FeatureGates {
 }
 
 impl FeatureGates {
-    /// Parses the flag, and those of keel's own that the server takes as gates.
-    pub(super) fn of(settings: &Settings) -> Result<FeatureGates, ExitError> {
-        let mut gates = FeatureGates::parse(settings.text(flag!("feature-gates")))?;
-        let redirects: bool = settings.parsed(flag!("redirect-clients"))?;
-        gates.all.extend((!redirects).then_some(NO_REDIRECTS));
-        let disconnects: bool = settings.parsed(flag!("disconnect-clients"))?;
-        gates.all.extend(disconnects.then_some(DISCONNECT_CLIENTS));
-        let compacts: bool = settings.parsed(flag!("compact-at-quota"))?;
-        gates.all.extend(compacts.then_some(COMPACT_AT_QUOTA));
-        let no_fsync: bool = settings.parsed(flag!("unsafe-no-fsync"))?;
-        gates.all.extend(no_fsync.then_some(UNSAFE_NO_FSYNC));
-        Ok(gates)
+    pub(super) fn of(flag: FlagText<'_>) -> Result<FeatureGates, ExitError> {
+        FeatureGates::parse(flag.text())
     }
 
     fn parse(text: &str) -> Result<FeatureGates, ExitError> {

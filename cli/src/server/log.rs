@@ -1,6 +1,6 @@
 //! The flags of the server's log and of the audit log: levels, format and outputs.
 
-use super::settings::Settings;
+use super::flags::{FlagText, Options};
 use keel_host::logger::{Level, LogFormat};
 use keel_server::config::{AuditConfig, AuditLevel, LogConfig, LogOutput, Rotation};
 use keel_tools::exit::ExitError;
@@ -11,44 +11,61 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Checks the flags of the server's log and of the audit log.
-pub(super) fn logs(settings: &Settings) -> Result<(LogConfig, Option<AuditConfig>), ExitError> {
-    let mut audit = audit(settings)?;
-    let log = log(settings, audit.as_ref().map_or(&[], |audit| &audit.outputs))?;
-    if let Some(audit) =
-        audit.as_mut().filter(|_| settings.text(flag!("enable-log-rotation")) == "true")
-    {
-        let rotation = rotation(settings.text(flag!("log-rotation-config-json")))?;
-        let outputs = std::mem::take(&mut audit.outputs).into_iter();
-        audit.outputs = outputs.map(|output| rotating(output, rotation)).collect();
+/// Checks that the flags of the server's log and of the audit log fit each other.
+pub(super) fn logs(options: &Options) -> Result<(LogConfig, Option<AuditConfig>), ExitError> {
+    let is_set = |flag| options.written.is_set(flag);
+    if is_set(flag!("audit-log-outputs")) && !is_set(flag!("audit-log-level")) {
+        return Err(ExitError::new(
+            "--audit-log-outputs requires --audit-log-level: writes or all",
+        ));
     }
-    Ok((log, audit))
+    let mut outputs = options.log_outputs.clone();
+    let mut audited =
+        options.audit_log_level.map_or(Vec::new(), |_| options.audit_log_outputs.clone());
+    if let Some(LogOutput::File(path)) = outputs.iter().find(|output| is_in(output, &audited)) {
+        let path = path.display();
+        return Err(ExitError::new(format!(
+            "--audit-log-outputs: {path} is the server's own log (--log-outputs): name another file"
+        )));
+    }
+    if options.enable_log_rotation {
+        check_rotated(&outputs, audited.iter().any(|output| path(output).is_some()))?;
+        let rotation = options.log_rotation_config_json.clone()?;
+        for output in outputs.iter_mut().chain(&mut audited) {
+            if let LogOutput::File(path) = output {
+                *output = LogOutput::Rotated(path.clone(), rotation);
+            }
+        }
+    }
+    let start = keel_process::start_audit_log;
+    let audit = options.audit_log_level.map(|level| AuditConfig { level, outputs: audited, start });
+    Ok((LogConfig { level: options.log_level, format: options.log_format, outputs }, audit))
 }
 
-/// Checks the flags of the server's log; `audited` are the outputs of the audit log.
-fn log(settings: &Settings, audited: &[LogOutput]) -> Result<LogConfig, ExitError> {
-    let level = match settings.text(flag!("log-level")).to_ascii_lowercase().as_str() {
-        "debug" => Level::Debug,
-        "info" => Level::Info,
-        "warn" | "warning" => Level::Warn,
-        "error" => Level::Error,
-        "dpanic" | "panic" => Level::Panic,
-        "fatal" => Level::Fatal,
-        other => {
-            return Err(ExitError::syntax(format!("unrecognized level: {other:?}")));
-        }
-    };
-    let format = match settings.text(flag!("log-format")) {
-        "json" => LogFormat::Json,
-        "console" => LogFormat::Console,
-        other => {
-            return Err(ExitError::new(format!(
-                "unknown log format: {other}, supported values json, console"
-            )));
-        }
-    };
-    let outputs: Vec<&str> =
-        settings.text(flag!("log-outputs")).split(',').map(str::trim).collect();
+pub(super) fn level(flag: FlagText<'_>) -> Result<Level, ExitError> {
+    match flag.text().to_ascii_lowercase().as_str() {
+        "debug" => Ok(Level::Debug),
+        "info" => Ok(Level::Info),
+        "warn" | "warning" => Ok(Level::Warn),
+        "error" => Ok(Level::Error),
+        "dpanic" | "panic" => Ok(Level::Panic),
+        "fatal" => Ok(Level::Fatal),
+        other => Err(ExitError::syntax(format!("unrecognized level: {other:?}"))),
+    }
+}
+
+pub(super) fn format(flag: FlagText<'_>) -> Result<LogFormat, ExitError> {
+    match flag.text() {
+        "json" => Ok(LogFormat::Json),
+        "console" => Ok(LogFormat::Console),
+        other => Err(ExitError::new(format!(
+            "unknown log format: {other}, supported values json, console"
+        ))),
+    }
+}
+
+pub(super) fn outputs(flag: FlagText<'_>) -> Result<Vec<LogOutput>, ExitError> {
+    let outputs: Vec<&str> = flag.text().split(',').map(str::trim).collect();
     if outputs.len() > 1 && outputs.contains(&"default") {
         return Err(ExitError::new("multi logoutput for \"default\" is not supported yet"));
     }
@@ -58,46 +75,28 @@ fn log(settings: &Settings, audited: &[LogOutput]) -> Result<LogConfig, ExitErro
              configured: systemd/journal must be the only one"
         )));
     }
-    let mut outputs = outputs.into_iter().map(output).collect::<Result<Vec<_>, _>>()?;
-    if let Some(LogOutput::File(path)) = outputs.iter().find(|output| is_in(output, audited)) {
-        let path = path.display();
-        return Err(ExitError::new(format!(
-            "--audit-log-outputs: {path} is the server's own log (--log-outputs): name another file"
-        )));
-    }
-    if settings.parsed(flag!("enable-log-rotation"))? {
-        let config = settings.text(flag!("log-rotation-config-json"));
-        outputs = rotated(outputs, config, audited.iter().any(|output| path(output).is_some()))?;
-    }
-    Ok(LogConfig { level, format, outputs })
+    outputs.into_iter().map(output).collect()
 }
 
-/// Checks the flags of the audit log; `None` if it is off.
-fn audit(settings: &Settings) -> Result<Option<AuditConfig>, ExitError> {
-    let level = match settings.text(flag!("audit-log-level")).to_ascii_lowercase().as_str() {
-        "none" => None,
-        "writes" => Some(AuditLevel::Writes),
-        "all" => Some(AuditLevel::All),
-        other => {
-            return Err(ExitError::new(format!(
-                "unknown audit log level: {other}, supported values none, writes, all"
-            )));
-        }
-    };
-    if settings.is_set(flag!("audit-log-outputs")) && !settings.is_set(flag!("audit-log-level")) {
-        return Err(ExitError::new(
-            "--audit-log-outputs requires --audit-log-level: writes or all",
-        ));
+/// `None` turns the audit log off.
+pub(super) fn audit_level(flag: FlagText<'_>) -> Result<Option<AuditLevel>, ExitError> {
+    match flag.text().to_ascii_lowercase().as_str() {
+        "none" => Ok(None),
+        "writes" => Ok(Some(AuditLevel::Writes)),
+        "all" => Ok(Some(AuditLevel::All)),
+        other => Err(ExitError::new(format!(
+            "unknown audit log level: {other}, supported values none, writes, all"
+        ))),
     }
-    let outputs = settings.text(flag!("audit-log-outputs")).split(',').map(str::trim).map(output);
+}
+
+pub(super) fn audit_outputs(flag: FlagText<'_>) -> Result<Vec<LogOutput>, ExitError> {
+    let outputs = flag.text().split(',').map(str::trim).map(output);
     let outputs = outputs.collect::<Result<Vec<_>, _>>()?;
     if outputs.contains(&LogOutput::Journal) {
-        return Err(ExitError::new(
-            "--audit-log-outputs: systemd/journal is not supported; use stderr, stdout or a file",
-        ));
+        return Err(flag.refused("systemd/journal is not supported; use stderr, stdout or a file"));
     }
-    let start = keel_process::start_audit_log;
-    Ok(level.map(|level| AuditConfig { level, outputs, start }))
+    Ok(outputs)
 }
 
 fn output(text: &str) -> Result<LogOutput, ExitError> {
@@ -142,12 +141,8 @@ fn file(text: &str) -> Result<PathBuf, ExitError> {
     Ok(PathBuf::from(urls::unescaped(path)))
 }
 
-/// Adds rotation to the only file among the outputs. None is needed if the audit log has one.
-fn rotated(
-    outputs: Vec<LogOutput>,
-    config: &str,
-    has_audit_file: bool,
-) -> Result<Vec<LogOutput>, ExitError> {
+/// Rotation is for the only file among the outputs. None is needed if the audit log has one.
+fn check_rotated(outputs: &[LogOutput], has_audit_file: bool) -> Result<(), ExitError> {
     // As in etcd, rotation is ignored with journald.
     let is_file = |output: &&LogOutput| matches!(output, LogOutput::File(_) | LogOutput::Journal);
     let files = outputs.iter().filter(is_file).count();
@@ -157,15 +152,7 @@ fn rotated(
             "--log-outputs requires a single file path when --log-rotate-config-json is defined",
         ));
     }
-    let rotation = rotation(config)?;
-    Ok(outputs.into_iter().map(|output| rotating(output, rotation)).collect())
-}
-
-fn rotating(output: LogOutput, rotation: Rotation) -> LogOutput {
-    match output {
-        LogOutput::File(path) => LogOutput::Rotated(path, rotation),
-        other => other,
-    }
+    Ok(())
 }
 
 /// `--log-rotation-config-json`, with the keys of the Go library lumberjack in small letters.
@@ -188,7 +175,7 @@ struct RotationJson {
 const MEGABYTES: u64 = 100;
 const DAY: u64 = 24 * 60 * 60;
 
-fn rotation(config: &str) -> Result<Rotation, ExitError> {
+pub(super) fn rotation(config: &str) -> Result<Rotation, ExitError> {
     let refused = |error: serde_json::Error| {
         let what = if error.is_data() { "invalid" } else { "improperly formatted" };
         ExitError::new(format!("{what} log rotation config: {error}"))
@@ -212,7 +199,7 @@ fn rotation(config: &str) -> Result<Rotation, ExitError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::settings::Invocation;
+    use crate::server::Settings;
 
     #[test]
     fn rotation_is_read_in_lumberjacks_words() {
@@ -232,21 +219,18 @@ mod tests {
         assert!(rotation(r#"{"Compress": true}"#).expect("it is one").compress);
         let file = || LogOutput::File(PathBuf::from("a"));
         for outputs in [vec![LogOutput::Stderr], vec![file(), file()]] {
-            assert!(rotated(outputs, "{}", false).is_err());
+            assert!(check_rotated(&outputs, false).is_err());
         }
-        assert!(rotated(vec![LogOutput::Stderr], "{}", true).is_ok());
-        assert!(rotated(vec![LogOutput::Stderr, file()], "{}", false).is_ok());
-        assert_eq!(rotated(vec![LogOutput::Journal], "{}", false), Ok(vec![LogOutput::Journal]));
+        assert!(check_rotated(&[LogOutput::Stderr], true).is_ok());
+        assert!(check_rotated(&[LogOutput::Stderr, file()], false).is_ok());
+        assert!(check_rotated(&[LogOutput::Journal], false).is_ok());
     }
 
     #[test]
     fn the_audit_log_has_files_of_its_own() {
         let read = |args: &[&str]| {
-            let args = args.iter().map(|arg| String::from(*arg));
-            let Ok(Invocation::Serve(settings)) = Settings::read(args, []) else {
-                panic!("these are flags")
-            };
-            logs(&settings).map(|(_, audit)| audit.map(|audit| (audit.level, audit.outputs)))
+            let (_, audit) = logs(&Options::of(&Settings::of_line(args))?)?;
+            Ok::<_, ExitError>(audit.map(|audit| (audit.level, audit.outputs)))
         };
         let audited = |level| Ok(Some((level, vec![LogOutput::File(PathBuf::from("a"))])));
         assert_eq!(read(&[]), Ok(None));

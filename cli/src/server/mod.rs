@@ -1,7 +1,11 @@
 //! The command line of the server.
 //!
 //! ```text
-//!   arguments, ETCD_* or a file ─► Settings (flag by flag) ─► Config (checked) ─► a runtime
+//!   arguments, ETCD_* or a file
+//!     ─► Settings        the text of each flag, and where it was set
+//!     ─► Options         the value of each flag, by the parser in its row of the table
+//!     ─► CheckedConfig   the values fit each other; `check-flags` ends here
+//!     ─► MemberConfig    with keys, certificates and the machine's cores, for a runtime
 //! ```
 
 #[macro_use]
@@ -10,6 +14,7 @@ pub mod flags;
 mod archive;
 mod authentication;
 mod autopilot;
+mod compaction;
 mod config;
 mod container;
 mod default_host;
@@ -24,15 +29,18 @@ mod runtime;
 mod settings;
 mod shadow;
 mod tls;
+mod urls;
 mod values;
 
-pub use config::config;
 pub use runtime::why_not_glommio;
 pub use settings::{Invocation, Settings, help};
 
+use config::CheckedConfig;
+use flags::Options;
 use keel_host::{FailureKind, Logger, signals};
 use keel_runtime_tokio::StartupThread;
 use keel_server::api::VERSION;
+use keel_server::config::MemberConfig;
 use keel_server::{Config, lifecycle_log};
 use keel_tools::exit::{ExitError, exit_code};
 use keel_tools::stdout::print;
@@ -64,31 +72,33 @@ fn run() -> Result<(), ExitError> {
         Invocation::Help => print(help().as_bytes()),
         Invocation::Version => print(version().as_bytes()),
         Invocation::Health(settings) => {
-            let config = tls::to_itself(&settings, config(&settings)?)?;
-            Ok(keel_runtime_tokio::ask_ready(config)?)
+            Ok(keel_runtime_tokio::ask_ready(CheckedConfig::of(&settings)?.for_health_check())?)
         }
-        Invocation::Serve(_) if only_checks => Ok(()),
-        Invocation::Serve(settings) => serve(default_host::advertised(*settings)),
+        Invocation::Serve(settings) => {
+            let settings = default_host::advertised(*settings);
+            let checked = CheckedConfig::of(&settings);
+            if only_checks { checked.map(drop) } else { serve(&settings, checked) }
+        }
     }
 }
 
 /// Runs the server. From the moment that its settings are accepted, its log has the reason of any end.
-fn serve(settings: Settings) -> Result<(), ExitError> {
+fn serve(settings: &Settings, checked: Result<CheckedConfig, ExitError>) -> Result<(), ExitError> {
     keel_storage::tuning::try_calls();
     // Errors are reported before discovery waits for other members, which then count on this one.
-    let (runtime, config) = shadow::check(&settings)
-        .and_then(|()| prepared(&settings))
-        .inspect_err(|error| ending::log_refusal(&settings, error))?;
+    let ((runtime, config), options) = checked
+        .and_then(|checked| Ok((prepared(&checked)?, checked.options)))
+        .inspect_err(|error| ending::log_refusal(settings, error))?;
     let logger = keel_process::open_logger(&config.log)?;
     ending::log_panics(logger.clone());
-    serve_logged(settings, runtime, config, &logger)
+    serve_logged(options, runtime, config, &logger)
         .inspect_err(|error| ending::log_error(&logger, error))
 }
 
 fn serve_logged(
-    settings: Settings,
+    mut options: Options,
     runtime: Runtime,
-    mut config: Config,
+    mut config: MemberConfig,
     logger: &Logger,
 ) -> Result<(), ExitError> {
     signals::log_and_exit_on_signals(logger.clone())?;
@@ -98,14 +108,12 @@ fn serve_logged(
     }
     let program = OwnProgram::find();
     let pages = StartupThread::start(&config, logger)?;
-    autopilot::complete(&settings, &mut config, logger)?;
-    let with_members = match shadow::is_on(&settings) {
-        true => Some(shadow::begin(settings, &config, &pages.startup(), logger)?),
-        false => discovery::discovered(settings)?,
-    };
-    if let Some(settings) = with_members {
-        let logged = config.remarks;
-        (_, config) = prepared(&settings)?;
+    autopilot::complete(&options, &mut config, logger)?;
+    let shadow = shadow::begin(&mut options, &config, logger)?;
+    if shadow.is_some() || discovery::find_members(&mut options)? {
+        let logged = config.base.remarks;
+        (_, config) = prepared(&CheckedConfig::of_options(options)?)?;
+        config.shadow = shadow;
         config.remarks.retain(|line| !logged.contains(line));
         lifecycle_log::remarks(logger, &config);
     }
@@ -125,6 +133,15 @@ fn environment() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os().map(move |(name, value)| (text(name), text(value)))
 }
 
+/// Checks all settings, and reads the keys and passwords that they name.
+///
+/// # Errors
+///
+/// The line that the server would end with.
+pub fn config(settings: &Settings) -> Result<Config, ExitError> {
+    Ok(CheckedConfig::of(settings)?.with_files()?.into_released())
+}
+
 /// Whether a server would start with these settings, as far as that is known without one. Creates
 /// the certificates that it would make itself.
 ///
@@ -132,15 +149,19 @@ fn environment() -> impl Iterator<Item = (String, String)> {
 ///
 /// The line that the server would end with.
 pub fn check(settings: &Settings) -> Result<(), ExitError> {
-    tls::prepare(settings, &mut config(settings)?)
+    with_certificates(&CheckedConfig::of(settings)?).map(drop)
+}
+
+fn with_certificates(checked: &CheckedConfig) -> Result<MemberConfig, ExitError> {
+    let mut config = checked.with_files()?;
+    checked.tls.prepare(&checked.options, &mut config)?;
+    Ok(config)
 }
 
 /// The runtime, and the server's configuration.
-fn prepared(settings: &Settings) -> Result<(Runtime, Config), ExitError> {
-    let mut config = config(settings)?;
-    tls::prepare(settings, &mut config)?;
-    let runtime = Runtime::of(settings, &mut config)?;
-    Ok((runtime, config))
+fn prepared(checked: &CheckedConfig) -> Result<(Runtime, MemberConfig), ExitError> {
+    let mut config = with_certificates(checked)?;
+    Ok((Runtime::of(checked.options.runtime, &mut config)?, config))
 }
 
 /// etcd's four lines, which scripts look for by name, and keel's own version.

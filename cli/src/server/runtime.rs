@@ -1,16 +1,66 @@
-//! Selects the runtime: `--runtime=tokio|glommio|auto`.
+//! Selects the runtime: `--runtime=tokio|glommio|auto`, and `--wal-commit`.
 
-use super::settings::Settings;
+use super::flags::{FlagText, Options};
 use keel_host::disk::CommitMethod;
 use keel_host::{Failure, Logger};
 use keel_process::usage::count_descriptors;
 use keel_server::Config;
+use keel_server::config::MemberConfig;
 use keel_server::startup::Startup;
 use keel_tools::exit::ExitError;
 use rustix::process::{Resource, getrlimit};
 use serde_json::Value;
 use std::num::NonZeroUsize;
 use std::thread;
+
+/// The value of `--runtime`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RuntimeChoice {
+    Named(Runtime),
+    /// glommio, if this machine supports it.
+    Auto,
+}
+
+impl RuntimeChoice {
+    pub(super) fn of(flag: FlagText<'_>) -> Result<RuntimeChoice, ExitError> {
+        match flag.text() {
+            "tokio" => Ok(RuntimeChoice::Named(Runtime::Tokio)),
+            #[cfg(has_glommio)]
+            "glommio" => Ok(RuntimeChoice::Named(Runtime::Glommio)),
+            #[cfg(not(has_glommio))]
+            "glommio" => Err(ExitError::new(
+                "--runtime=glommio is not part of this build; use --runtime=tokio",
+            )),
+            "auto" => Ok(RuntimeChoice::Auto),
+            other => Err(ExitError::new(format!(
+                "unknown runtime {other:?}, supported values tokio, glommio, auto"
+            ))),
+        }
+    }
+}
+
+pub(super) fn commit_method(flag: FlagText<'_>) -> Result<CommitMethod, ExitError> {
+    match flag.text().to_ascii_lowercase().as_str() {
+        "auto" => Ok(CommitMethod::Auto),
+        "map" => Ok(CommitMethod::Map),
+        "write" => Ok(CommitMethod::Pwrite),
+        other => Err(ExitError::new(format!(
+            "unknown --wal-commit {other:?}, supported values map, write, auto"
+        ))),
+    }
+}
+
+/// Refuses flags that contradict each other.
+pub(super) fn check(options: &Options) -> Result<(), ExitError> {
+    let may_be_tokio =
+        matches!(options.runtime, RuntimeChoice::Named(Runtime::Tokio) | RuntimeChoice::Auto);
+    if options.wal_commit != CommitMethod::Auto && !may_be_tokio {
+        return Err(ExitError::new(
+            "--wal-commit is for --runtime=tokio: glommio commits through io_uring",
+        ));
+    }
+    Ok(())
+}
 
 /// A runtime of this build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,26 +71,20 @@ pub(super) enum Runtime {
 }
 
 impl Runtime {
-    /// The runtime that the flag selects; `auto` means glommio if this machine supports it. The log
-    /// line `starting an etcd server` contains the choice and its reason.
-    pub(super) fn of(settings: &Settings, config: &mut Config) -> Result<Runtime, ExitError> {
-        let (runtime, why) = match settings.text(flag!("runtime")) {
-            "tokio" => (Runtime::Tokio, None),
-            "glommio" if config.backend != CommitMethod::Auto => {
-                return Err(ExitError::new(
-                    "--wal-commit is for --runtime=tokio: glommio commits through io_uring",
-                ));
+    /// The runtime that the flag selects on this machine. The log line `starting an etcd server`
+    /// contains the choice and its reason.
+    pub(super) fn of(choice: RuntimeChoice, config: &mut Config) -> Result<Runtime, ExitError> {
+        let (runtime, why) = match choice {
+            RuntimeChoice::Named(Runtime::Tokio) => (Runtime::Tokio, None),
+            #[cfg(has_glommio)]
+            RuntimeChoice::Named(Runtime::Glommio) => {
+                keel_runtime_glommio::probe()?;
+                (Runtime::Glommio, None)
             }
-            "glommio" => (glommio()?, None),
-            "auto" if config.backend != CommitMethod::Auto => {
+            RuntimeChoice::Auto if config.backend != CommitMethod::Auto => {
                 (Runtime::Tokio, Some(String::from("--wal-commit is set")))
             }
-            "auto" => best(),
-            other => {
-                return Err(ExitError::new(format!(
-                    "unknown runtime {other:?}, supported values tokio, glommio, auto"
-                )));
-            }
+            RuntimeChoice::Auto => best(),
         };
         let cores = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
         config.shards = runtime.shards(cores, std::env::var("GOMAXPROCS").ok().as_deref());
@@ -100,14 +144,14 @@ impl Runtime {
     /// Serves until it is stopped.
     pub(super) fn run(
         self,
-        config: Config,
+        config: MemberConfig,
         logger: Logger,
         startup: Startup,
     ) -> Result<(), Failure> {
         match self {
-            Runtime::Tokio => keel_runtime_tokio::resume(config, logger, startup),
+            Runtime::Tokio => keel_runtime_tokio::resume_member(config, logger, startup),
             #[cfg(has_glommio)]
-            Runtime::Glommio => keel_runtime_glommio::resume(config, logger, startup),
+            Runtime::Glommio => keel_runtime_glommio::resume_member(config, logger, startup),
         }
     }
 }
@@ -117,17 +161,6 @@ impl Runtime {
 pub fn why_not_glommio() -> Option<String> {
     let (runtime, why) = best();
     why.filter(|_| runtime == Runtime::Tokio)
-}
-
-#[cfg(has_glommio)]
-fn glommio() -> Result<Runtime, ExitError> {
-    keel_runtime_glommio::probe()?;
-    Ok(Runtime::Glommio)
-}
-
-#[cfg(not(has_glommio))]
-fn glommio() -> Result<Runtime, ExitError> {
-    Err(ExitError::new("--runtime=glommio is not part of this build; use --runtime=tokio"))
 }
 
 #[cfg(has_glommio)]

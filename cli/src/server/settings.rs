@@ -8,7 +8,6 @@ use keel_server::config::StartupLine;
 use keel_tools::exit::ExitError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 
 /// The subcommand that checks a server's health. etcd has none: its images have a shell for that.
 pub(super) const HEALTH: &str = "healthcheck";
@@ -263,12 +262,9 @@ impl Settings {
         value == flag.default || matches!((value, flag.default), ("0" | "0s", "0" | "0s"))
     }
 
-    /// The data directory.
-    pub(super) fn data_dir(&self) -> PathBuf {
-        match self.text(flag!("data-dir")) {
-            "" => PathBuf::from(format!("{}.etcd", self.text(flag!("name")))),
-            dir => PathBuf::from(dir),
-        }
+    /// Whether a flag differs from its default. Templates set flags to that.
+    pub(super) fn is_changed(&self, name: &str) -> bool {
+        flag(name).is_some_and(|flag| self.text(name) != flag.default)
     }
 
     /// Replaces the value of a flag.
@@ -410,8 +406,8 @@ pub fn help() -> String {
          etcd healthcheck [flags]\n    Check whether the server that was started with these flags \
          is ready: exit code 0 if it is,\n    else 1. Without flags, check the server of this \
          container.\n\n  \
-         etcd check-flags [flags]\n    Check that each flag is known and that its value is \
-         well-formed, and exit.\n\n  \
+         etcd check-flags [flags]\n    Judge the flags as a start does, without reading the \
+         files that they name, and exit.\n\n  \
          etcd gateway start [flags]\n    Forward TCP connections to a cluster.\n\n  \
          etcd grpc-proxy start [flags]\n    Serve clients with shared watches and a cache.\n\n\
          Each flag can also be set by an environment variable: --data-dir is ETCD_DATA_DIR.\n\
@@ -422,9 +418,20 @@ pub fn help() -> String {
 }
 
 #[cfg(test)]
+impl Settings {
+    /// The settings of a server with this command line.
+    pub(super) fn of_line(args: &[impl AsRef<str>]) -> Settings {
+        match Settings::read(args.iter().map(|arg| arg.as_ref().to_owned()), []) {
+            Ok(Invocation::Serve(settings)) => *settings,
+            other => panic!("{other:?} is no server"),
+        }
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::gates::FeatureGates;
+    use crate::server::flags::Options;
 
     fn read(args: &[&str], environment: &[(&str, &str)]) -> Result<Settings, ExitError> {
         let args = args.iter().map(|arg| (*arg).to_owned());
@@ -471,7 +478,7 @@ mod tests {
     #[test]
     fn repeated_feature_gates_add_up() {
         let args = ["--feature-gates=InitialCorruptCheck=true", "--feature-gates", "AllBeta=false"];
-        let gates = FeatureGates::of(&read(&args, &[]).expect("ok")).expect("they exist");
+        let gates = Options::of(&read(&args, &[]).expect("ok")).expect("they exist").feature_gates;
         assert!(gates.on("InitialCorruptCheck") && !gates.on("FastLeaseKeepAlive"));
     }
 
@@ -514,7 +521,7 @@ mod tests {
         ];
         let settings = read(&args, &[("ETCD_CORRUPT_CHECK_TIME", "2s")]).expect("ok");
         assert_eq!(settings.text("corrupt-check-time"), "2s");
-        let gates = FeatureGates::of(&settings).expect("they exist");
+        let gates = Options::of(&settings).expect("they exist").feature_gates;
         assert!(gates.on("CompactHashCheck") && !gates.on("InitialCorruptCheck"));
         let invalid = read(&[], &[("ETCD_EXPERIMENTAL_MEMORY_MLOCK", "x")]).expect_err("invalid");
         assert_eq!(

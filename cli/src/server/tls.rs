@@ -1,63 +1,80 @@
 //! The TLS flags: which files secure which ports, and checks for contradictions.
 //!
-//! Nothing is read here before the server starts: a health check must not create certificates for
-//! it.
+//! Only `prepare` reads or creates certificates, when the server starts.
 
 mod files;
 mod prepare;
 
-pub(super) use prepare::prepare;
-
-use super::settings::Settings;
-use files::{CLIENTS, CertificateRules, PEERS, TlsFiles};
+use super::flags::{FlagText, Options};
+use files::{CertificateRules, PortFlags, TlsFiles};
 use keel_host::tls::{ClientTls, Connector, Credentials, Suites, Trust};
 use keel_server::Config;
 use keel_server::config::Listen;
+use keel_tools::connection::{TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
+use std::path::PathBuf;
 use std::sync::Arc;
 
-fn suites(settings: &Settings) -> Result<Suites, ExitError> {
-    let text = |name| settings.text(name);
-    let suites = Suites::of(
-        text(flag!("cipher-suites")),
-        text(flag!("tls-min-version")),
-        text(flag!("tls-max-version")),
-    );
-    suites.map_err(ExitError::new)
+/// The TLS settings of all ports.
+pub(super) struct PortsTls {
+    suites: Suites,
+    clients: TlsFiles,
+    peers: TlsFiles,
 }
 
-/// Adds TLS to the configuration, as the flags say.
-pub(super) fn secured(settings: &Settings, config: Config) -> Result<Config, ExitError> {
-    let suites = suites(settings)?;
-    let clients = TlsFiles::of(settings, &CLIENTS, &config.data_dir)?;
-    let peers = TlsFiles::of(settings, &PEERS, &config.data_dir)?;
-    refuse_what_has_no_certificate(&config, &clients, &peers)?;
-    refuse_both_at_one_address(&config)?;
-    let skips: bool = settings.parsed(flag!("peer-skip-client-san-verification"))?;
-    let of_clients = CertificateRules { from_its_host: false, names_users: true };
-    // In etcd, too, a client that reads metrics has to connect from a host in its certificate.
-    let of_metrics = CertificateRules { from_its_host: true, names_users: false };
-    let of_peers = CertificateRules { from_its_host: !skips, names_users: false };
-    let tls = Credentials {
-        clients: clients.server(&suites, of_clients).map(|server| Arc::new(server) as _),
-        metrics: clients.server(&suites, of_metrics).map(|server| Arc::new(server) as _),
-        peers: peers.server(&suites, of_peers).map(|server| Arc::new(server) as _),
-        to_peers: Some(to_peers(settings, &peers, &suites)),
-        to_clients: Some(clients.client(&suites)),
-    };
-    Ok(Config { tls, ..config })
+impl PortsTls {
+    /// Checks that the flags fit each other, and the ports of `config`.
+    pub(super) fn of(options: &Options, config: &Config) -> Result<PortsTls, ExitError> {
+        let suites =
+            Suites::of(&options.cipher_suites, &options.tls_min_version, &options.tls_max_version)?;
+        let clients = TlsFiles::of(PortFlags::of_clients(options), options)?;
+        let peers = TlsFiles::of(PortFlags::of_peers(options), options)?;
+        refuse_what_has_no_certificate(config, &clients, &peers)?;
+        refuse_both_at_one_address(config)?;
+        Ok(PortsTls { suites, clients, peers })
+    }
+
+    /// The credentials, which read their files when they are first used.
+    pub(super) fn credentials(&self, options: &Options) -> Credentials {
+        let PortsTls { suites, clients, peers } = self;
+        let of_clients = CertificateRules { from_its_host: false, names_users: true };
+        // In etcd, too, a client that reads metrics has to connect from a host in its certificate.
+        let of_metrics = CertificateRules { from_its_host: true, names_users: false };
+        let from_its_host = !options.peer_skip_client_san_verification;
+        let of_peers = CertificateRules { from_its_host, names_users: false };
+        Credentials {
+            clients: clients.server(suites, of_clients).map(|server| Arc::new(server) as _),
+            metrics: clients.server(suites, of_metrics).map(|server| Arc::new(server) as _),
+            peers: peers.server(suites, of_peers).map(|server| Arc::new(server) as _),
+            to_peers: Some(to_peers(options, peers.client(suites))),
+            to_clients: Some(clients.client(suites)),
+        }
+    }
+
+    /// For a health check of this server. It accepts any certificate, since it knows the port.
+    pub(super) fn to_itself(&self) -> Connector {
+        let (shown, suites) = (self.clients.shown.clone(), self.suites.clone());
+        Connector::new(Arc::new(ClientTls::new(shown, suites, Trust::Anybody)))
+    }
+}
+
+/// Parses `--self-signed-cert-validity`.
+pub(super) fn years(flag: FlagText<'_>) -> Result<u32, ExitError> {
+    match flag.plain()? {
+        0 => Err(ExitError::new("selfSignedCertValidity is invalid,it should be greater than 0")),
+        years => Ok(years),
+    }
 }
 
 /// Discovered members have to present a certificate for the domain, as in etcd, unless there is a
 /// CA file for peers.
-fn to_peers(settings: &Settings, peers: &TlsFiles, suites: &Suites) -> Connector {
-    let connector = peers.client(suites);
-    let domain = settings.text(flag!("discovery-srv"));
-    let named = !domain.is_empty() && settings.text(flag!("initial-cluster")).contains("https://");
-    if named && settings.text(flag!("peer-trusted-ca-file")).is_empty() {
-        return connector.expecting(domain.trim_end_matches('.'));
+fn to_peers(options: &Options, connector: Connector) -> Connector {
+    match (&options.discovery_srv, &options.initial_cluster, &options.peer_trusted_ca_file) {
+        (Some(domain), Some(members), None) if members.contains("https://") => {
+            connector.expecting(domain.trim_end_matches('.'))
+        }
+        _ => connector,
     }
-    connector
 }
 
 fn refuse_what_has_no_certificate(
@@ -116,11 +133,31 @@ fn refuse_both_at_one_address(config: &Config) -> Result<(), ExitError> {
     Ok(())
 }
 
-/// The configuration for a health check of this server. It accepts any certificate, since it knows
-/// the port.
-pub(super) fn to_itself(settings: &Settings, mut config: Config) -> Result<Config, ExitError> {
-    let clients = TlsFiles::of(settings, &CLIENTS, &config.data_dir)?;
-    let client = ClientTls::new(clients.shown, suites(settings)?, Trust::Anybody);
-    config.tls.to_clients = Some(Connector::new(Arc::new(client)));
-    Ok(config)
+/// Checks the flags with which this member is a client of another cluster, without reading their files.
+pub(super) fn check_client<'a>(
+    flags: TlsFlags<'_>,
+    mut endpoints: impl Iterator<Item = &'a str>,
+) -> Result<(), ExitError> {
+    // Half a pair is refused before any file is read.
+    let (cert, key) =
+        (flags.cert.filter(|_| flags.key.is_none()), flags.key.filter(|_| flags.cert.is_none()));
+    let tls = TlsSettings::of(TlsFlags { cert, key, cacert: None, ..flags })?;
+    endpoints.try_for_each(|endpoint| tls.address(endpoint).map(drop))
+}
+
+/// Whether a peer needs a certificate that a client does not have. Reads the files of the CAs.
+pub(super) fn are_peers_restricted(options: &Options) -> bool {
+    let has_names =
+        !options.peer_cert_allowed_cn.is_empty() || !options.peer_cert_allowed_hostname.is_empty();
+    let [peers, clients] =
+        [&options.peer_trusted_ca_file, &options.trusted_ca_file].map(|it| pem_blocks(it.as_ref()));
+    let is_plain = options.listen_peer_urls.iter().any(|it| it.url.starts_with("http://"));
+    !is_plain && (has_names || !peers.is_empty() && !peers.iter().any(|it| clients.contains(it)))
+}
+
+/// The blocks of a PEM file, without white space. TLS reports a file that cannot be read.
+fn pem_blocks(path: Option<&PathBuf>) -> Vec<String> {
+    let text = path.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
+    let blocks = text.split("-----BEGIN").skip(1).filter_map(|rest| rest.split("-----END").next());
+    blocks.map(|block| block.split_whitespace().collect()).collect()
 }

@@ -16,7 +16,7 @@ use journal::JournalSink;
 use keel_host::Time;
 use keel_host::{Failure, LogSink, Logger};
 use keel_machine::ports;
-use keel_server::config::{LISTEN_PEER, Listen, LogConfig, LogOutput, UNSAFE_NO_FSYNC};
+use keel_server::config::{LISTEN_PEER, Listen, LogConfig, LogOutput, MemberConfig};
 use keel_server::{Config, lifecycle_log};
 use keel_storage::claim_etcd_files;
 use keel_storage::disk::name_unreadable_files;
@@ -61,7 +61,7 @@ impl ServerSetup {
     pub fn prepare(config: &Config) -> Result<ServerSetup, Failure> {
         let logger = open_logger(&config.log)?;
         lifecycle_log::beginning(&logger, config);
-        ServerSetup::prepare_checking(config, logger, &all_ports(config))
+        ServerSetup::prepare_checking(&config.clone().into(), logger, &all_ports(config))
     }
 
     /// The same in a process that has begun its log and opened the clients' ports.
@@ -70,11 +70,17 @@ impl ServerSetup {
     ///
     /// As [`prepare`](ServerSetup::prepare).
     pub fn resume(config: &Config, logger: Logger) -> Result<ServerSetup, Failure> {
+        ServerSetup::resume_member(&config.clone().into(), logger)
+    }
+
+    /// [`resume`](ServerSetup::resume), with all settings.
+    #[doc(hidden)]
+    pub fn resume_member(config: &MemberConfig, logger: Logger) -> Result<ServerSetup, Failure> {
         ServerSetup::prepare_checking(config, logger, &peer_ports(config))
     }
 
     fn prepare_checking(
-        config: &Config,
+        config: &MemberConfig,
         logger: Logger,
         ports: &[Port<'_>],
     ) -> Result<ServerSetup, Failure> {
@@ -92,7 +98,7 @@ impl ServerSetup {
             dir = dir.with_server_logs(logs)?;
         }
         dir.check_layout(&logger)?;
-        if config.gates.contains(&UNSAFE_NO_FSYNC) {
+        if config.skips_syncs {
             logger.warn(
                 "--unsafe-no-fsync is set: a crash of this machine can lose acknowledged writes and \
                  corrupt the data directory",

@@ -28,6 +28,8 @@ pub mod telemetry;
 use keel_transport::{admission, deadline, rpcs};
 
 pub use api::{MemberInfo, Services};
+#[doc(hidden)]
+pub use member::start_member;
 pub use member::{
     Answer, BoxedService, ClientBudget, ClientShare, Config, DeadlineTimer, HeldBytes, HttpServer,
     InitialState, InputRecorder, Listener, Notes, OpenRecorder, Ready, RecordedNode, RunningServer,

@@ -78,6 +78,30 @@ impl Recipients {
     ///
     /// What is wrong with an item, without any secret key that it holds.
     pub fn parse(list: &str) -> Result<Recipients, Failure> {
+        let recipients = Recipients::with_files(list, |path| read_keys(path, recipient))?;
+        recipients.encryptor()?;
+        Ok(recipients)
+    }
+
+    /// What [`parse`](Recipients::parse) would refuse, whatever the named files contain.
+    ///
+    /// # Errors
+    ///
+    /// What is wrong with the keys in the list itself.
+    #[doc(hidden)]
+    pub fn check(list: &str) -> Result<(), Failure> {
+        let mut has_files = false;
+        let listed = Recipients::with_files(list, |_| {
+            has_files = true;
+            Ok(Vec::new())
+        })?;
+        if has_files && listed.0.is_empty() { Ok(()) } else { listed.encryptor().map(drop) }
+    }
+
+    fn with_files(
+        list: &str,
+        mut read: impl FnMut(&Path) -> Result<Vec<Box<dyn Recipient + Send + Sync>>, Failure>,
+    ) -> Result<Recipients, Failure> {
         let mut keys = Vec::new();
         let lines = list.lines().filter(|line| !line.trim_start().starts_with('#'));
         let items =
@@ -87,12 +111,10 @@ impl Recipients {
                 let refuse = |why| Failure::new(format!("key {} {why}", nth + 1));
                 keys.push(recipient(item).map_err(refuse)?);
             } else {
-                keys.extend(read_keys(Path::new(item), recipient)?);
+                keys.extend(read(Path::new(item))?);
             }
         }
-        let recipients = Recipients(keys.into());
-        recipients.encryptor()?;
-        Ok(recipients)
+        Ok(Recipients(keys.into()))
     }
 
     fn encryptor(&self) -> Result<Encryptor, Failure> {

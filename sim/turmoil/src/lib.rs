@@ -32,6 +32,7 @@ pub use keel_wire::messages::pb;
 pub use member::INLINE_PASSWORD_THREADS;
 
 use channel::MemberConnector;
+use keel_server::config::MemberConfig;
 use member::Member;
 use std::cell::Cell;
 use std::fmt;
@@ -151,7 +152,7 @@ impl fmt::Debug for Cluster {
 #[derive(Debug)]
 #[must_use = "`add_to` starts the members"]
 pub struct ClusterBuilder {
-    configs: Vec<keel_server::Config>,
+    configs: Vec<MemberConfig>,
     seed: u64,
     sync_time: Duration,
 }
@@ -169,17 +170,14 @@ impl ClusterBuilder {
 
     /// Changes the configuration of each member, which is counted from zero.
     #[doc(hidden)]
-    pub fn configure(
-        self,
-        change: impl Fn(usize, keel_server::Config) -> keel_server::Config,
-    ) -> ClusterBuilder {
+    pub fn configure(self, change: impl Fn(usize, MemberConfig) -> MemberConfig) -> ClusterBuilder {
         let configs = self.configs.into_iter().enumerate().map(|(at, config)| change(at, config));
         ClusterBuilder { configs: configs.collect(), ..self }
     }
 
     /// Adds a host for each member. They start with the simulation's next step.
     pub fn add_to(self, sim: &mut Sim<'_>) -> Cluster {
-        let add = |config: keel_server::Config| {
+        let add = |config: MemberConfig| {
             let address = sim.lookup(config.node.name.as_str());
             let member = Rc::new(Member::new(config, address, self.seed, self.sync_time));
             let hosted = Rc::clone(&member);

@@ -8,10 +8,10 @@ use keel_core::node::AutoCompaction;
 use keel_core::planner::FileOptions;
 use keel_host::logger::{Level, LogFormat};
 use keel_host::{Failure, Host, Logger, Stop};
-use keel_server::config::{Listen, QUOTA_DEFAULT};
+use keel_server::config::{Listen, MemberConfig, QUOTA_DEFAULT};
 use keel_server::identity::Authentication;
 use keel_server::identity::passwords::{COSTS, PasswordThreads, Passwords};
-use keel_server::{Config, Handle, Metrics, ServerParts, start_with_handover};
+use keel_server::{Config, Handle, Metrics, ServerParts, start_member};
 use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
 use std::cell::RefCell;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -34,7 +34,7 @@ pub const INLINE_PASSWORD_THREADS: PasswordThreads = PasswordThreads {
 };
 
 pub(crate) struct Member {
-    config: Arc<Config>,
+    config: Arc<MemberConfig>,
     seed: u64,
     sync_time: Duration,
     volume: Rc<RefCell<Volume>>,
@@ -51,7 +51,12 @@ struct Process {
 }
 
 impl Member {
-    pub(crate) fn new(config: Config, address: IpAddr, seed: u64, sync_time: Duration) -> Member {
+    pub(crate) fn new(
+        mut config: MemberConfig,
+        address: IpAddr,
+        seed: u64,
+        sync_time: Duration,
+    ) -> Member {
         let any = match address {
             IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
@@ -60,9 +65,10 @@ impl Member {
             let addr = SocketAddr::new(any, port).into();
             vec![Listen { url: url(&config.node.name, port), addr }]
         });
+        (config.listen_client, config.listen_peer) = (listen_client, listen_peer);
         Member {
             seed: seed ^ config.node.id.0,
-            config: Arc::new(Config { listen_client, listen_peer, ..config }),
+            config: Arc::new(config),
             sync_time,
             volume: Rc::default(),
             logs: RefCell::default(),
@@ -107,7 +113,7 @@ impl Member {
             cut: Stop::new(),
         };
         let place_shard = |_| Err(Failure::new("turmoil lets only one shard listen on a port"));
-        let server = start_with_handover(&self.config, parts, None, place_shard).await?;
+        let server = start_member(&self.config, parts, None, place_shard).await?;
         process.handle.replace(Some(server.handle.clone()));
         server.run().await
     }
@@ -133,7 +139,7 @@ impl Member {
 }
 
 /// What etcd's flags give the members of a new cluster by default, but for the cost of a password's hash.
-pub(crate) fn default_configs(names: &[String]) -> Vec<Config> {
+pub(crate) fn default_configs(names: &[String]) -> Vec<MemberConfig> {
     let listed: Vec<_> = names.iter().map(|it| format!("{it}={}", url(it, PEER_PORT))).collect();
     let initial = InitialCluster::parse(&listed.join(",")).expect("the names are host names");
     let cluster = initial.cluster(CLUSTER_TOKEN).expect("the names differ");
@@ -161,7 +167,7 @@ pub(crate) fn default_configs(names: &[String]) -> Vec<Config> {
             passwords: Passwords::new(*COSTS.start(), INLINE_PASSWORD_THREADS),
             ..Authentication::new(INLINE_PASSWORD_THREADS)
         };
-        Config {
+        MemberConfig::new(Config {
             advertise_peer_urls: peer_urls.to_vec(),
             files: FileOptions {
                 segment_bytes: FILE_BYTES,
@@ -169,7 +175,7 @@ pub(crate) fn default_configs(names: &[String]) -> Vec<Config> {
                 ..FileOptions::default()
             },
             ..Config::new(name.into(), node, cluster.clone(), authentication)
-        }
+        })
     };
     names.iter().map(config).collect()
 }

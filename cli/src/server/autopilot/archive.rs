@@ -1,7 +1,7 @@
 //! Lists and reads archives and snapshots for a member that is about to bootstrap a cluster. It never writes there.
 
 use super::source::RestoreSource;
-use crate::server::settings::Settings;
+use crate::server::flags::Options;
 use keel_core::archive::Timeline;
 use keel_core::startup::{ArchivedCluster, Backup, BackupPlace};
 use keel_core::state::Checkpoint;
@@ -36,7 +36,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub(super) struct StoredBackups {
     /// Empty if there is no archive.
     url: String,
-    pub(super) source: Option<RestoreSource>,
+    source: Option<RestoreSource>,
     /// `--autopilot-restore`.
     expects_data: bool,
     identities: Identities,
@@ -80,23 +80,22 @@ impl Backups for StoredBackups {
 impl StoredBackups {
     /// `None` if the flags name neither.
     pub(super) fn of(
-        settings: &Settings,
+        options: &Options,
         logger: &Logger,
-    ) -> Result<Option<StoredBackups>, ExitError> {
-        let url = settings.text(flag!("archive-url")).to_owned();
-        let source = RestoreSource::parse(settings.text(flag!("autopilot-restore-from")))
-            .map_err(|why| ExitError::new(format!("--autopilot-restore-from: {why}")))?;
-        if url.is_empty() && source.is_none() {
+    ) -> Result<Option<Arc<dyn Backups>>, ExitError> {
+        if options.archive_url.is_none() && options.autopilot_restore_from.is_none() {
             return Ok(None);
         }
-        let files = settings.text(flag!("archive-identity")).split([',', '\n']);
-        let files: Vec<PathBuf> = files.map(|file| file.trim().into()).collect();
-        let identities = Identities::read(&files)
-            .map_err(|failure| ExitError::new(format!("--archive-identity: {failure}")))?
-            .named_by("--archive-identity");
-        let (data_dir, logger) = (settings.data_dir(), logger.clone());
-        let expects_data = settings.parsed(flag!("autopilot-restore"))?;
-        Ok(Some(StoredBackups { url, source, expects_data, identities, data_dir, logger }))
+        let identities = Identities::read(&options.archive_identity)
+            .map_err(|failure| ExitError::new(format!("--archive-identity: {failure}")))?;
+        Ok(Some(Arc::new(StoredBackups {
+            url: options.archive_url.clone().unwrap_or_default(),
+            source: options.autopilot_restore_from.clone(),
+            expects_data: options.autopilot_restore,
+            identities: identities.named_by("--archive-identity"),
+            data_dir: options.data_dir(),
+            logger: logger.clone(),
+        })))
     }
 
     fn source(&self) -> &RestoreSource {

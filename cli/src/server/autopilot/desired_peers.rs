@@ -1,6 +1,6 @@
 //! The forms of `--autopilot-peers`: a list, a pattern, or the name of SRV records.
 
-use crate::server::settings::Settings;
+use crate::server::flags::{FlagText, Options};
 use keel_core::autopilot::Peers;
 use keel_host::Logger;
 use keel_tools::dns_srv::{ServiceTarget, look_up_name};
@@ -31,15 +31,21 @@ pub(super) struct SrvRecords {
     size: usize,
 }
 
+/// Parses `--autopilot-size`; `None` for all members of a list.
+pub(in crate::server) fn size(flag: FlagText<'_>) -> Result<Option<usize>, ExitError> {
+    match flag.plain()? {
+        0 => Ok(None),
+        size @ 1..=SIZE_MAX => Ok(Some(size)),
+        size => Err(ExitError::new(format!(
+            "--autopilot-size[{size}] is too large, and should be at most {SIZE_MAX}"
+        ))),
+    }
+}
+
 impl DesiredPeers {
-    pub(super) fn of(settings: &Settings) -> Result<DesiredPeers, ExitError> {
-        let size = Some(settings.parsed(flag!("autopilot-size"))?).filter(|size| *size != 0);
-        if let Some(size) = size.filter(|size| *size > SIZE_MAX) {
-            return Err(ExitError::new(format!(
-                "--autopilot-size[{size}] is too large, and should be at most {SIZE_MAX}"
-            )));
-        }
-        DesiredPeers::parse(settings.text(flag!("autopilot-peers")), size)
+    pub(super) fn of(options: &Options) -> Result<DesiredPeers, ExitError> {
+        let text = options.autopilot_peers.as_deref().unwrap_or_default();
+        DesiredPeers::parse(text, options.autopilot_size)
             .map_err(|why| ExitError::new(format!("--autopilot-peers: {why}")))
     }
 
@@ -155,12 +161,12 @@ impl SrvRecords {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::Invocation;
+    use crate::server::Settings;
 
     fn read(peers: &str, size: usize) -> Result<DesiredPeers, String> {
         let args = [format!("--autopilot-peers={peers}"), format!("--autopilot-size={size}")];
-        let Ok(Invocation::Serve(settings)) = Settings::read(args, []) else { panic!("flags") };
-        DesiredPeers::of(&settings).map_err(|error| error.line)
+        let options = Options::of(&Settings::of_line(&args));
+        options.and_then(|options| DesiredPeers::of(&options)).map_err(|error| error.line)
     }
 
     fn peers(urls: &str) -> Peers {

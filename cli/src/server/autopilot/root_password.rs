@@ -1,6 +1,5 @@
 //! Reads `--autopilot-root-password-file`.
 
-use crate::server::settings::Settings;
 use keel_server::config::RootPassword;
 use keel_tools::exit::ExitError;
 use std::fs::File;
@@ -9,8 +8,7 @@ use std::io::Read;
 /// More than a password takes in any encoding. The path may name a device by mistake.
 const FILE_BYTES_MAX: u64 = 1024;
 
-pub(super) fn read(settings: &Settings) -> Result<Option<RootPassword>, ExitError> {
-    let path = settings.text(flag!("autopilot-root-password-file"));
+pub(super) fn read(path: &str) -> Result<Option<RootPassword>, ExitError> {
     if path.is_empty() {
         return Ok(None);
     }

@@ -1,21 +1,27 @@
 //! The value of `--autopilot-restore-from`: `LOCATION[?OPTION=VALUE&...]`.
 
+use crate::server::flags::FlagText;
 use keel_core::startup::{RestorePoint, RestoreRequest};
 use keel_storage::object_storage::StorageUrl;
 use keel_tools::archive::moment::{Moment, parse_time};
 use keel_tools::archive::timelines::parse_timeline;
+use keel_tools::exit::ExitError;
 use std::collections::BTreeSet;
 
 /// A snapshot, or a point in an archive.
 #[derive(Clone, Debug)]
-pub(super) struct RestoreSource {
+pub(in crate::server) struct RestoreSource {
     pub(super) url: String,
     pub(super) request: RestoreRequest,
 }
 
 impl RestoreSource {
+    pub(in crate::server) fn of(flag: FlagText<'_>) -> Result<Option<RestoreSource>, ExitError> {
+        RestoreSource::parse(flag.text()).map_err(|why| flag.refused(why))
+    }
+
     /// Does not look at the source: it may be gone once it is restored. `None` for an empty text.
-    pub(super) fn parse(text: &str) -> Result<Option<RestoreSource>, String> {
+    fn parse(text: &str) -> Result<Option<RestoreSource>, String> {
         let text = text.trim();
         if text.is_empty() {
             return Ok(None);

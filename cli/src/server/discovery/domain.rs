@@ -1,21 +1,17 @@
 //! `--discovery-srv`: a domain's DNS records name the members of a new cluster.
 
-use crate::server::settings::Settings;
+use crate::server::flags::Options;
 use keel_tools::dns_srv::{ServiceTarget, look_up};
 use keel_tools::exit::ExitError;
-use keel_wire::messages::urls;
 use std::net::SocketAddr;
 
 /// The members, in the format of `--initial-cluster`.
-pub(super) fn members(settings: &Settings, domain: &str) -> Result<String, ExitError> {
+pub(super) fn members(options: &Options, domain: &str) -> Result<String, ExitError> {
     let fail = |why: String| ExitError::new(format!("error setting up initial cluster: {why}"));
-    let name = settings.text(flag!("name"));
-    let mine = settings.text(flag!("initial-advertise-peer-urls")).split(',').map(OwnUrl::find);
+    let name = &options.name;
+    let mine = options.initial_advertise_peer_urls.iter().map(|url| OwnUrl::find(url));
     let mine: Vec<OwnUrl> = mine.collect::<Result<_, _>>().map_err(fail)?;
-    let suffix = match settings.text(flag!("discovery-srv-name")) {
-        "" => String::new(),
-        suffix => format!("-{suffix}"),
-    };
+    let suffix = options.discovery_srv_name.as_ref().map_or(String::new(), |it| format!("-{it}"));
     let (mut members, mut refused, mut others) = (Vec::new(), Vec::new(), 0);
     for (scheme, service) in [("https", "etcd-server-ssl"), ("http", "etcd-server")] {
         let service = format!("{service}{suffix}");
@@ -48,10 +44,9 @@ struct OwnUrl {
 
 impl OwnUrl {
     fn find(url: &str) -> Result<OwnUrl, String> {
-        let url = urls::normalize_url(url)?;
         let (scheme, place) = url.split_once("://").unwrap_or_default();
         let scheme = scheme.to_owned();
-        Ok(OwnUrl { addresses: addresses(place)?, scheme, url })
+        Ok(OwnUrl { addresses: addresses(place)?, scheme, url: url.to_owned() })
     }
 }
 

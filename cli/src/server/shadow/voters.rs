@@ -1,6 +1,7 @@
 //! The shadow as a client of the voters that `--shadow-of` names.
 
-use crate::server::settings::Settings;
+use crate::server::flags::Options;
+use crate::server::tls::check_client;
 use hyper::Uri;
 use keel_core::shadow::{ClientAccess, VoterFacts};
 use keel_host::http1;
@@ -42,27 +43,24 @@ pub(super) struct Voters {
 }
 
 impl Voters {
-    pub(super) fn of(settings: &Settings) -> Result<Voters, ExitError> {
-        let tls = TlsSettings::of(TlsFlags {
-            cert: Some(settings.text(flag!("shadow-cert"))),
-            key: Some(settings.text(flag!("shadow-key"))),
-            cacert: Some(settings.text(flag!("shadow-cacert"))),
-            plain: true,
-            blind: false,
-            domain: None,
-        })?;
-        let endpoints = settings.text(flag!("shadow-of")).split(',').map(str::trim);
-        let addresses = endpoints.filter(|it| !it.is_empty()).map(|it| tls.address(it));
-        let addresses = addresses.collect::<Result<Vec<_>, _>>()?;
-        if addresses.is_empty() {
-            return Err(settings.invalid(flag!("shadow-of"), "it names no client URL"));
+    /// Refuses flags with which no voter could be reached.
+    pub(super) fn check(options: &Options) -> Result<(), ExitError> {
+        if endpoints(options).next().is_none() {
+            return Err(options.written.invalid(flag!("shadow-of"), "it names no client URL"));
         }
+        check_client(tls_flags(options), endpoints(options))
+    }
+
+    pub(super) fn of(options: &Options) -> Result<Voters, ExitError> {
+        let tls = TlsSettings::of(tls_flags(options))?;
+        let addresses = endpoints(options).map(|it| tls.address(it));
+        let addresses = addresses.collect::<Result<Vec<_>, _>>()?;
         let access = match addresses.iter().any(|it| it.tls.is_some()) {
             false => ClientAccess::Plain,
-            true if settings.text(flag!("shadow-cert")).is_empty() => ClientAccess::Tls,
+            true if options.shadow_cert.is_none() => ClientAccess::Tls,
             true => ClientAccess::Certificate,
         };
-        Ok(Voters { addresses, access, login: login(settings)?, credentials: RefCell::default() })
+        Ok(Voters { addresses, access, login: login(options)?, credentials: RefCell::default() })
     }
 
     pub(super) async fn connect(&self, address: &Address) -> Result<Voter<'_>, Status> {
@@ -75,18 +73,30 @@ impl Voters {
     }
 }
 
-fn login(settings: &Settings) -> Result<Option<pb::AuthenticateRequest>, ExitError> {
-    let path = settings.text(flag!("shadow-password-file"));
-    if path.is_empty() {
-        return Ok(None);
+fn endpoints(options: &Options) -> impl Iterator<Item = &str> {
+    options.shadow_of.iter().flatten().map(String::as_str)
+}
+
+fn tls_flags(options: &Options) -> TlsFlags<'_> {
+    TlsFlags {
+        cert: options.shadow_cert.as_deref(),
+        key: options.shadow_key.as_deref(),
+        cacert: options.shadow_cacert.as_deref(),
+        plain: true,
+        blind: false,
+        domain: None,
     }
+}
+
+fn login(options: &Options) -> Result<Option<pb::AuthenticateRequest>, ExitError> {
+    let Some(path) = &options.shadow_password_file else { return Ok(None) };
     let mut content = Vec::new();
     File::open(path)
         .and_then(|file| file.take(PASSWORD_FILE_MAX).read_to_end(&mut content))
         .map_err(|error| format!("--shadow-password-file: {path:?}: {error}"))?;
     let password =
         String::from_utf8_lossy(&without_marks(&content)).trim_end_matches(['\r', '\n']).to_owned();
-    Ok(Some(pb::AuthenticateRequest { name: settings.text(flag!("shadow-user")).into(), password }))
+    Ok(Some(pb::AuthenticateRequest { name: options.shadow_user.clone(), password }))
 }
 
 /// A connection to one voter, with every call that a shadow makes.

@@ -1,17 +1,26 @@
 //! The TLS flags of one kind of port. Those for clients and for peers differ only in their names.
 
-use super::super::settings::Settings;
+use crate::server::flags::Options;
 use keel_host::tls::{
     AllowedNames, CertificateSource, CertifiedPair, ClientRequirements, ClientTls, Connector,
     ServerTls, Suites, Trust,
 };
+use keel_server::config::Listen;
 use keel_tools::exit::ExitError;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
+
+/// Who connects to a port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PortKind {
+    Client,
+    Peer,
+}
 
 /// The TLS settings of one kind of port.
 #[derive(Debug)]
 pub(super) struct TlsFiles {
+    pub(super) kind: PortKind,
     /// The server certificate.
     pub(super) pair: Option<CertifiedPair>,
     /// The client certificate for such ports of other members.
@@ -21,114 +30,123 @@ pub(super) struct TlsFiles {
     /// Whether clients must have certificates.
     pub(super) demanding: bool,
     allowed: AllowedNames,
-    /// Whether the certificate is self-signed.
-    pub(super) own: bool,
+    /// For how many years the certificate is valid, if it is self-signed.
+    pub(super) own_years: Option<u32>,
+    /// Whether a self-signed certificate was asked for, and files were named, too.
+    pub(super) ignores_auto: bool,
     /// Errors about a certificate without its key, or the other way round, where neither is needed.
     pub(super) unpaired: Vec<String>,
 }
 
-/// The names of the flags for one kind of port.
-pub(super) struct TlsFlagNames {
-    /// The directory for self-signed certificates.
-    pub(super) own: &'static str,
-    /// The flags with the URLs of such ports, if the certificates are for nothing else.
-    listens: &'static [&'static str],
-    pub(super) auto: &'static str,
-    pair: [&'static str; 2],
-    shown: [&'static str; 2],
-    pub(super) authorities: &'static str,
-    pub(super) revoked: &'static str,
-    pub(super) demanding: &'static str,
-    pub(super) common_names: Option<&'static str>,
-    pub(super) hosts: &'static str,
+/// The flags for one kind of port.
+pub(super) struct PortFlags<'a> {
+    kind: PortKind,
+    /// Whether anything uses the certificates.
+    is_needed: bool,
+    auto: bool,
+    pair: [&'a str; 2],
+    shown: [&'a str; 2],
+    authorities: Option<PathBuf>,
+    revoked: Option<PathBuf>,
+    demanding: bool,
+    common_names: &'a [String],
+    hosts: &'a [String],
 }
 
-pub(super) const CLIENTS: TlsFlagNames = TlsFlagNames {
-    own: "client",
-    listens: &[
-        flag!("listen-client-urls"),
-        flag!("listen-client-http-urls"),
-        flag!("listen-metrics-urls"),
-    ],
-    auto: flag!("auto-tls"),
-    pair: [flag!("cert-file"), flag!("key-file")],
-    shown: [flag!("client-cert-file"), flag!("client-key-file")],
-    authorities: flag!("trusted-ca-file"),
-    revoked: flag!("client-crl-file"),
-    demanding: flag!("client-cert-auth"),
-    common_names: None,
-    hosts: flag!("client-cert-allowed-hostname"),
-};
+impl PortFlags<'_> {
+    pub(super) fn of_clients(options: &Options) -> PortFlags<'_> {
+        let ports = [
+            &options.listen_client_urls,
+            &options.listen_client_http_urls,
+            &options.listen_metrics_urls,
+        ];
+        PortFlags {
+            kind: PortKind::Client,
+            is_needed: ports.into_iter().flatten().any(Listen::is_secure),
+            auto: options.auto_tls,
+            pair: [&options.cert_file, &options.key_file],
+            shown: [&options.client_cert_file, &options.client_key_file],
+            authorities: options.trusted_ca_file.clone(),
+            revoked: options.client_crl_file.clone(),
+            demanding: options.client_cert_auth,
+            common_names: &[],
+            hosts: &options.client_cert_allowed_hostname,
+        }
+    }
 
-pub(super) const PEERS: TlsFlagNames = TlsFlagNames {
-    own: "peer",
-    listens: &[],
-    auto: flag!("peer-auto-tls"),
-    pair: [flag!("peer-cert-file"), flag!("peer-key-file")],
-    shown: [flag!("peer-client-cert-file"), flag!("peer-client-key-file")],
-    authorities: flag!("peer-trusted-ca-file"),
-    revoked: flag!("peer-crl-file"),
-    demanding: flag!("peer-client-cert-auth"),
-    common_names: Some(flag!("peer-cert-allowed-cn")),
-    hosts: flag!("peer-cert-allowed-hostname"),
-};
+    pub(super) fn of_peers(options: &Options) -> PortFlags<'_> {
+        PortFlags {
+            kind: PortKind::Peer,
+            is_needed: true,
+            auto: options.peer_auto_tls,
+            pair: [&options.peer_cert_file, &options.peer_key_file],
+            shown: [&options.peer_client_cert_file, &options.peer_client_key_file],
+            authorities: options.peer_trusted_ca_file.clone(),
+            revoked: options.peer_crl_file.clone(),
+            demanding: options.peer_client_cert_auth,
+            common_names: &options.peer_cert_allowed_cn,
+            hosts: &options.peer_cert_allowed_hostname,
+        }
+    }
+}
 
 impl TlsFiles {
-    pub(super) fn of(
-        settings: &Settings,
-        names: &TlsFlagNames,
-        data_dir: &Path,
-    ) -> Result<TlsFiles, ExitError> {
-        let file = |name| Some(settings.text(name)).filter(|path| !path.is_empty());
-        let pair = |[cert, key]: [&'static str; 2]| match (file(cert), file(key)) {
-            (None, None) => Ok(None),
-            (Some(cert), Some(key)) => {
-                Ok(Some(CertifiedPair { cert: cert.into(), key: key.into() }))
-            }
-            (cert, key) => Err((key.unwrap_or_default(), cert.unwrap_or_default())),
-        };
-        let given = pair(names.pair).map_err(|(key, cert)| {
-            let why = "KeyFile and CertFile must both be present";
-            format!("{why}[key: {key}, cert: {cert}]")
-        });
-        let shown = pair(names.shown).map_err(|(key, cert)| {
-            let why = "ClientKeyFile and ClientCertFile must both be present or both absent";
-            format!("{why}: key: {key}, cert: {cert}]")
-        });
-        let secure = |flag: &&str| settings.text(flag).to_ascii_lowercase().contains("https://");
-        let needed = names.listens.is_empty() || names.listens.iter().any(secure);
+    pub(super) fn of(flags: PortFlags<'_>, options: &Options) -> Result<TlsFiles, ExitError> {
         let mut unpaired = Vec::new();
-        let mut settled = |pair: Result<Option<CertifiedPair>, String>| match pair {
-            Err(why) if needed => Err(ExitError::new(why)),
-            Err(why) => {
+        let mut pair = |[cert, key]: [&str; 2], why: &str| match (cert, key) {
+            ("", "") => Ok(None),
+            ("", _) | (_, "") => {
+                let why = format!("{why}key: {key}, cert: {cert}]");
+                if flags.is_needed {
+                    return Err(why);
+                }
                 unpaired.push(why);
                 Ok(None)
             }
-            Ok(pair) => Ok(pair),
+            _ => Ok(Some(CertifiedPair { cert: cert.into(), key: key.into() })),
         };
-        let (given, shown) = (settled(given)?, settled(shown)?);
-        if given.is_none() && settings.parsed(names.auto)? {
-            let dir = data_dir.join("fixtures").join(names.own);
-            // As in etcd, the other flags do not count then: no CA signs such certificates.
-            return Ok(TlsFiles {
-                pair: Some(CertifiedPair { cert: dir.join("cert.pem"), key: dir.join("key.pem") }),
-                shown: None,
-                authorities: None,
-                revoked: None,
-                demanding: false,
-                allowed: AllowedNames::Everybody,
-                own: true,
-                unpaired,
-            });
+        let given = pair(flags.pair, "KeyFile and CertFile must both be present[")?;
+        let shown = pair(
+            flags.shown,
+            "ClientKeyFile and ClientCertFile must both be present or both absent: ",
+        )?;
+        if given.is_none() && flags.auto {
+            return TlsFiles::self_signed(flags.kind, options, unpaired);
         }
         Ok(TlsFiles {
+            kind: flags.kind,
             shown: shown.or_else(|| given.clone()),
             pair: given,
-            authorities: file(names.authorities).map(PathBuf::from),
-            revoked: file(names.revoked).map(PathBuf::from),
-            demanding: settings.parsed(names.demanding)?,
-            allowed: allowed(settings, names)?,
-            own: false,
+            authorities: flags.authorities,
+            revoked: flags.revoked,
+            demanding: flags.demanding,
+            allowed: allowed(flags.common_names, flags.hosts)?,
+            own_years: None,
+            ignores_auto: flags.auto,
+            unpaired,
+        })
+    }
+
+    /// As in etcd, the other flags do not count then: no CA signs such certificates.
+    fn self_signed(
+        kind: PortKind,
+        options: &Options,
+        unpaired: Vec<String>,
+    ) -> Result<TlsFiles, ExitError> {
+        let dir = options.data_dir().join("fixtures").join(match kind {
+            PortKind::Client => "client",
+            PortKind::Peer => "peer",
+        });
+        Ok(TlsFiles {
+            kind,
+            pair: Some(CertifiedPair { cert: dir.join("cert.pem"), key: dir.join("key.pem") }),
+            shown: None,
+            authorities: None,
+            revoked: None,
+            demanding: false,
+            allowed: AllowedNames::Everybody,
+            own_years: Some(options.self_signed_cert_validity.clone()?),
+            ignores_auto: false,
             unpaired,
         })
     }
@@ -153,7 +171,7 @@ impl TlsFiles {
     /// TLS for connections to such ports of other members.
     pub(super) fn client(&self, suites: &Suites) -> Connector {
         let trust = match &self.authorities {
-            _ if self.own => Trust::Anybody,
+            _ if self.own_years.is_some() => Trust::Anybody,
             Some(path) => Trust::Signed(path.clone(), self.allowed.clone()),
             None => Trust::System(self.allowed.clone()),
         };
@@ -184,16 +202,11 @@ pub(super) struct CertificateRules {
     pub(super) names_users: bool,
 }
 
-fn allowed(settings: &Settings, names: &TlsFlagNames) -> Result<AllowedNames, ExitError> {
-    let list = |name| -> Vec<String> {
-        settings.text(name).split(',').filter(|one| !one.is_empty()).map(String::from).collect()
-    };
-    let common_names = names.common_names.map(list).unwrap_or_default();
-    let hosts = list(names.hosts);
+fn allowed(common_names: &[String], hosts: &[String]) -> Result<AllowedNames, ExitError> {
     match (common_names.is_empty(), hosts.is_empty()) {
         (true, true) => Ok(AllowedNames::Everybody),
-        (false, true) => Ok(AllowedNames::Names(common_names)),
-        (true, false) => Ok(AllowedNames::Hosts(hosts)),
+        (false, true) => Ok(AllowedNames::Names(common_names.to_vec())),
+        (true, false) => Ok(AllowedNames::Hosts(hosts.to_vec())),
         (false, false) => Err(ExitError::new(format!(
             "AllowedCNs and AllowedHostnames are mutually exclusive (cns={common_names:?}, \
              hostnames={hosts:?})"

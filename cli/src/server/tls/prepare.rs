@@ -1,8 +1,8 @@
 //! Before the server starts: creates self-signed certificates, and collects warnings for operators.
 
-use super::super::settings::Settings;
-use super::files::{CLIENTS, PEERS, TlsFiles, TlsFlagNames};
-use super::suites;
+use super::PortsTls;
+use super::files::{PortKind, TlsFiles};
+use crate::server::flags::Options;
 use keel_host::tls::{SelfSigned, key_advice};
 use keel_server::Config;
 use keel_server::config::{Listen, StartupLine};
@@ -10,73 +10,60 @@ use keel_tools::exit::ExitError;
 use keel_wire::messages::urls::{origin, split_host_port};
 use std::io;
 
-/// Creates self-signed certificates if asked to, reads all certificates once, and adds log lines
-/// for operators.
-pub(in crate::server) fn prepare(
-    settings: &Settings,
-    config: &mut Config,
-) -> Result<(), ExitError> {
-    let clients = TlsFiles::of(settings, &CLIENTS, &config.data_dir)?;
-    let peers = TlsFiles::of(settings, &PEERS, &config.data_dir)?;
-    let listened = [config.listen_client.clone(), config.listen_client_http.clone()].concat();
-    let mut remarks = Vec::new();
-    for (names, files, listened) in
-        [(&PEERS, &peers, &config.listen_peer), (&CLIENTS, &clients, &listened)]
-    {
-        remarks.extend(own(settings, names, files, listened)?);
-        remarks.extend(unused(names, files, listened));
-        remarks.extend(idle(settings, names, files));
-        remarks.extend(advice(files));
-        remarks.extend(files.unpaired.iter().map(|why| StartupLine {
-            warns: true,
-            text: "ignoring an incomplete pair of certificate and key, since no port uses TLS",
-            fields: vec![("error", why.as_str().into())],
-        }));
-        if files.pair.is_some() {
-            let text = match names.own {
-                "peer" => "starting with peer TLS",
-                _ => "starting with client TLS",
-            };
-            let suites =
-                settings.text(flag!("cipher-suites")).split(',').filter(|one| !one.is_empty());
-            let suites: Vec<&str> = suites.collect();
-            let fields =
-                vec![("tls-info", files.describe().into()), ("cipher-suites", suites.into())];
-            remarks.push(StartupLine { warns: false, text, fields });
+impl PortsTls {
+    /// Creates self-signed certificates if asked to, reads all certificates once, and adds log lines
+    /// for operators.
+    pub(in crate::server) fn prepare(
+        &self,
+        options: &Options,
+        config: &mut Config,
+    ) -> Result<(), ExitError> {
+        let PortsTls { suites, clients, peers } = self;
+        let listened = [config.listen_client.clone(), config.listen_client_http.clone()].concat();
+        let remarks = &mut config.remarks;
+        for (files, listened) in [(peers, &config.listen_peer), (clients, &listened)] {
+            remarks.extend(own(files, listened)?);
+            remarks.extend(unused(files, listened));
+            remarks.extend(idle(options, files));
+            remarks.extend(advice(files));
+            remarks.extend(files.unpaired.iter().map(|why| StartupLine {
+                warns: true,
+                text: "ignoring an incomplete pair of certificate and key, since no port uses TLS",
+                fields: vec![("error", why.as_str().into())],
+            }));
+            remarks.extend(files.pair.is_some().then(|| starting(options, files)));
         }
+        remarks.extend(suites.left_out.iter().map(|suite| StartupLine {
+            warns: true,
+            text: "ignoring an insecure cipher suite",
+            fields: vec![("cipher-suite", suite.as_str().into())],
+        }));
+        Ok(read_once(config, clients, peers)?)
     }
-    remarks.extend(suites(settings)?.left_out.into_iter().map(|suite| StartupLine {
-        warns: true,
-        text: "ignoring an insecure cipher suite",
-        fields: vec![("cipher-suite", suite.into())],
-    }));
-    config.remarks.extend(remarks);
-    Ok(read_once(config, &clients, &peers)?)
+}
+
+fn starting(options: &Options, files: &TlsFiles) -> StartupLine {
+    let text = match files.kind {
+        PortKind::Peer => "starting with peer TLS",
+        PortKind::Client => "starting with client TLS",
+    };
+    let suites = options.cipher_suites.split(',').filter(|one| !one.is_empty()).collect();
+    let fields = vec![("tls-info", files.describe().into()), ("cipher-suites", suites)];
+    StartupLine { warns: false, text, fields }
 }
 
 /// Creates the member's self-signed certificate, if it is to have one.
-fn own(
-    settings: &Settings,
-    names: &TlsFlagNames,
-    files: &TlsFiles,
-    listened: &[Listen],
-) -> Result<Vec<StartupLine>, ExitError> {
+fn own(files: &TlsFiles, listened: &[Listen]) -> Result<Vec<StartupLine>, ExitError> {
     let warns = |text| StartupLine { warns: true, text, fields: Vec::new() };
-    let Some(dir) = files.pair.as_ref().and_then(|pair| pair.cert.parent()).filter(|_| files.own)
-    else {
-        let ignored: bool = settings.parsed(names.auto)?;
-        let text = match names.own {
-            "peer" => "ignoring peer auto TLS since certs given",
-            _ => "ignoring client auto TLS since certs given",
+    let dir = files.pair.as_ref().and_then(|pair| pair.cert.parent());
+    let Some((dir, years)) = dir.zip(files.own_years) else {
+        let text = match files.kind {
+            PortKind::Peer => "ignoring peer auto TLS since certs given",
+            PortKind::Client => "ignoring client auto TLS since certs given",
         };
-        return Ok(ignored.then(|| warns(text)).into_iter().collect());
+        return Ok(files.ignores_auto.then(|| warns(text)).into_iter().collect());
     };
     let mut remarks = Vec::new();
-    let years: u32 = settings.parsed(flag!("self-signed-cert-validity"))?;
-    if years == 0 {
-        let why = "selfSignedCertValidity is invalid,it should be greater than 0";
-        return Err(ExitError::new(why));
-    }
     let host = |listen: &Listen| split_host_port(&origin(&listen.url)).0.to_owned();
     let hosts: Vec<String> = listened.iter().map(host).collect();
     let made = SelfSigned::in_dir(dir, &hosts, years)?;
@@ -95,22 +82,34 @@ fn own(
 
 /// Warnings about flags for client certificates if clients are not asked for any. etcd ignores such
 /// flags silently.
-fn idle(settings: &Settings, names: &TlsFlagNames, files: &TlsFiles) -> Vec<StartupLine> {
-    let mut flags = vec![names.revoked];
-    if files.own {
-        flags.extend([names.authorities, names.demanding, names.hosts]);
-        flags.extend(names.common_names);
-    } else if names.common_names.is_none() {
-        // For peers, they also apply to the servers that this member connects to.
-        flags.push(names.hosts);
-    }
-    let is_set = |flag: &&str| !matches!(settings.text(flag), "" | "false");
+fn idle(options: &Options, files: &TlsFiles) -> Vec<StartupLine> {
+    let flags: &[&str] = match (files.kind, files.own_years) {
+        (PortKind::Client, None) => {
+            &[flag!("client-crl-file"), flag!("client-cert-allowed-hostname")]
+        }
+        // The allowed names also apply to the servers that this member connects to.
+        (PortKind::Peer, None) => &[flag!("peer-crl-file")],
+        (PortKind::Client, Some(_)) => &[
+            flag!("client-crl-file"),
+            flag!("trusted-ca-file"),
+            flag!("client-cert-auth"),
+            flag!("client-cert-allowed-hostname"),
+        ],
+        (PortKind::Peer, Some(_)) => &[
+            flag!("peer-crl-file"),
+            flag!("peer-trusted-ca-file"),
+            flag!("peer-client-cert-auth"),
+            flag!("peer-cert-allowed-hostname"),
+            flag!("peer-cert-allowed-cn"),
+        ],
+    };
     let remark = |flag: &str| StartupLine {
         warns: true,
         text: "clients are not asked for certificates; ignoring a flag about them",
         fields: vec![("flag", flag.into())],
     };
-    flags.into_iter().filter(is_set).filter(|_| !files.asks()).map(remark).collect()
+    let is_idle = |flag: &&str| options.written.is_changed(flag) && !files.asks();
+    flags.iter().copied().filter(is_idle).map(remark).collect()
 }
 
 /// Advice about the keys of this member's certificates.
@@ -125,15 +124,15 @@ fn advice(files: &TlsFiles) -> Vec<StartupLine> {
 }
 
 /// Warnings about plaintext URLs if there are certificates.
-fn unused(names: &TlsFlagNames, files: &TlsFiles, listened: &[Listen]) -> Vec<StartupLine> {
-    let (key, given, demanding) = match names.own {
-        "peer" => (
+fn unused(files: &TlsFiles, listened: &[Listen]) -> Vec<StartupLine> {
+    let (key, given, demanding) = match files.kind {
+        PortKind::Peer => (
             "peer-url",
             "scheme is HTTP while key and cert files are present; ignoring key and cert files",
             "scheme is HTTP while --peer-client-cert-auth is enabled; ignoring client cert auth for \
              this URL",
         ),
-        _ => (
+        PortKind::Client => (
             "client-url",
             "scheme is http or unix while key and cert files are present; ignoring key and cert files",
             "scheme is http or unix while --client-cert-auth is enabled; ignoring client cert auth for \

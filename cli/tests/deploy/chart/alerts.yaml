@@ -59,11 +59,18 @@ no space:
   series:
     etcd_debugging_server_alarms{alarm_type='NOSPACE',pod='a'}: 1+0x40
     etcd_debugging_server_alarms{alarm_type='NOSPACE',pod='b'}: 1+0x40
+    keel_flag_enabled{name='compact-at-quota'}: 0+0x40
     etcd_mvcc_db_total_size_in_use_in_bytes{}: 81+0x40
     etcd_server_quota_backend_bytes{}: 100+0x40
     keel_rollback_suspended{}: 1+0x40
   firing: [EtcdAlarm, EtcdNearQuota, EtcdRollbackSuspended]
 history that is compacted at the quota:
+  series:
+    keel_flag_enabled{name='compact-at-quota'}: 1+0x40
+    etcd_mvcc_db_total_size_in_use_in_bytes{}: 89+0x40
+    etcd_server_quota_backend_bytes{}: 100+0x40
+  firing: []
+the same with members of 0.5:
   series:
     etcd_server_feature_enabled{name='CompactAtQuota'}: 1+0x40
     etcd_mvcc_db_total_size_in_use_in_bytes{}: 89+0x40
@@ -71,7 +78,7 @@ history that is compacted at the quota:
   firing: []
 live data that no compaction removes:
   series:
-    etcd_server_feature_enabled{name='CompactAtQuota'}: 1+0x40
+    keel_flag_enabled{name='compact-at-quota'}: 1+0x40
     etcd_mvcc_db_total_size_in_use_in_bytes{}: 91+0x40
     etcd_server_quota_backend_bytes{}: 100+0x40
   firing: [EtcdNearQuota]

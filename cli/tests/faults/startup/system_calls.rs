@@ -152,6 +152,8 @@ fn unsafe_no_fsync_warns_syncs_no_write_and_survives_a_kill() {
         let mut launch = with_all_files(launch);
         launch.add_flags(&["--unsafe-no-fsync"]);
         let mut server = launch_without(&[libc::SYS_fdatasync], libc::EIO, launch.clone());
+        server.ready().await;
+        server.wait_for_page("/metrics", "keel_flag_enabled{name=\"unsafe-no-fsync\"} 1").await;
         write_and_kill(&mut server).await;
         assert!(server.log().contains("--unsafe-no-fsync is set"));
         assert_recovers(Server::spawn(launch)).await;

@@ -72,6 +72,16 @@ fn password_id(hash: &[u8]) -> String {
 }
 
 impl Keys {
+    /// What [`new`](Keys::new) would refuse, whatever the named keys contain.
+    ///
+    /// # Errors
+    ///
+    /// The method is unknown, or has no key that it can use.
+    #[doc(hidden)]
+    pub fn check_options(method: &str, has_public: bool, has_private: bool) -> Result<(), String> {
+        TokenSigner::check_options(method, has_public, has_private)
+    }
+
     /// Keys for a method such as `RS256`, each as a PEM file or, for the `HS` methods, as the raw
     /// secret.
     ///

@@ -1,13 +1,14 @@
 //! Functions of released versions that have a successor.
 
 use super::autopilot::PeerHost;
-use super::config::Config;
+use super::config::{Config, MemberConfig};
 use super::driver::recorder::{InputRecorder, RecordedNode};
+use super::listen::early_ports::Handover;
 use super::listen::peers::NoPorts;
 use super::listen::shard::Shard;
 use super::runtime::ServerRuntime;
 use super::startup::actions::{InitialState, load};
-use super::startup::server::{RunningServer, ServerParts, start_with_handover};
+use super::startup::server::{RunningServer, ServerParts, start_member};
 use super::storage::{read_files, write_log};
 use keel_core::planner::{FileOptions, Recovered};
 use keel_core::{Boot, Instant, Planner, Resources};
@@ -15,6 +16,27 @@ use keel_host::disk::{Disk, Released};
 use keel_host::{AnyHost, Failure, Host, Logger, Time};
 use std::path::Path;
 use std::sync::Arc;
+
+/// Starts a server on this thread, which becomes shard 0's; `place` gives every further shard a
+/// thread of its own. A process that has opened the clients' ports already passes a `handover`, and
+/// is taken to run nothing else.
+///
+/// # Errors
+///
+/// The disk's data is unusable, this member does not fit the cluster, or an address for peers
+/// cannot be used.
+pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
+    config: &Arc<Config>,
+    parts: ServerParts<'_, R, D>,
+    handover: Option<Handover<R>>,
+    place: impl Fn(Shard<R>) -> Result<(), Failure>,
+) -> Result<RunningServer<R, D>, Failure> {
+    let config = Arc::new(MemberConfig {
+        owns_process: handover.is_some(),
+        ..MemberConfig::from(Config::clone(config))
+    });
+    start_member(&config, parts, handover, place).await
+}
 
 /// [`start_with_handover`] without a handover.
 #[deprecated(note = "use `start_with_handover`")]

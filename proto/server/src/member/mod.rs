@@ -30,7 +30,7 @@ mod startup;
 mod storage;
 
 #[allow(deprecated, reason = "programs that use it are told")]
-pub use compat::{load_initial_state, recover, start};
+pub use compat::{load_initial_state, recover, start, start_with_handover};
 pub use config::Config;
 pub use config::traffic::Traffic;
 pub use driver::publisher::StatePublisher;
@@ -46,4 +46,4 @@ pub use runtime::{DeadlineTimer, Listener, ServerRuntime, Socket};
 pub use service::BoxedService;
 pub use startup::actions::InitialState;
 pub use startup::registry;
-pub use startup::server::{RunningServer, ServerParts, start_with_handover};
+pub use startup::server::{RunningServer, ServerParts, start_member};

@@ -112,6 +112,7 @@ struct MetricFamilies {
     peers: PeerCounters,
     gauges: Gauges,
     gates: IntGaugeVec,
+    switches: IntGaugeVec,
     audit_lines_lost: IntCounter,
     certificate_expiry: IntGaugeVec,
     admission: AdmissionMetrics,
@@ -281,6 +282,13 @@ impl Metrics {
                 "1 for each enabled feature gate, 0 for the others.",
                 ["name", "stage"]
             ),
+            switches: metric!(
+                registry,
+                IntGaugeVec,
+                "keel_flag_enabled",
+                "1 if a flag that changes what clients can rely on is on, else 0.",
+                ["name"]
+            ),
             audit_lines_lost: metric!(
                 registry,
                 IntCounter,
@@ -312,6 +320,13 @@ impl Metrics {
     pub fn gates(&self, gates: &[FeatureGate]) {
         for FeatureGate { name, stage, on } in gates {
             self.0.gates.with_label_values(&[name, stage]).set(i64::from(*on));
+        }
+    }
+
+    /// Sets the gauges of flags that are on or off.
+    pub(crate) fn switches(&self, switches: &[(&str, bool)]) {
+        for (name, on) in switches {
+            self.0.switches.with_label_values(&[name]).set(i64::from(*on));
         }
     }
 

@@ -18,6 +18,7 @@ use access::TurmoilAccess;
 use keel_core::Instant;
 use keel_core::planner::FileOptions;
 use keel_host::BoxedTask;
+use keel_server::config::MemberConfig;
 use keel_turmoil::Cluster;
 use std::rc::Rc;
 use std::time::Duration;
@@ -212,14 +213,15 @@ impl TurmoilRun {
     }
 }
 
-fn with_knobs(mut config: keel_server::Config, at: usize, knobs: &Knobs) -> keel_server::Config {
+fn with_knobs(mut config: MemberConfig, at: usize, knobs: &Knobs) -> MemberConfig {
     let keel_core::Config { id, cluster_id, .. } = config.node;
     config.node = keel_core::Config { id, cluster_id, ..member::config(at, knobs) };
     config.compaction_pace = member::compaction_pace(knobs);
     let FileOptions { cluster, node, .. } = config.files;
     config.files = FileOptions { cluster, node, ..member::file_options(knobs) };
     config.limits = member::limits_of_start(at, 0, knobs);
-    config.with_leader_priority(knobs.leader_priority(at))
+    config.leader_priority = knobs.leader_priority(at);
+    config
 }
 
 /// The software of a host. A panic of a task fails the run.

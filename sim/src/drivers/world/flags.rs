@@ -9,7 +9,7 @@ use keel_core::members::{Cluster, Member};
 use keel_core::planner::FileOptions;
 use keel_server::Config;
 use keel_server::config::{
-    CorruptionChecks, DRAIN, InitialMembership, Listen, NO_REDIRECTS, RollbackSetting,
+    CorruptionChecks, DRAIN, InitialMembership, Listen, MemberConfig, RollbackSetting,
 };
 use keel_server::identity::Authentication;
 use keel_server::identity::passwords::{COSTS, Passwords};
@@ -34,10 +34,17 @@ impl Machine {
         let stream = format!("server flags {} {}", self.at, self.boots.get());
         let mut random = Random::stream(knobs.seed, &stream);
         let (way_back, autopilot) = (self.rollback(knobs), self.autopilot.borrow().clone());
-        let mut usual = Config { way_back, autopilot, ..self.usual_config(context) }
-            .with_leader_priority(knobs.leader_priority(self.at));
-        usual.gates.extend((knobs.redirect == 0).then_some(NO_REDIRECTS));
+        let usual = Config { way_back, autopilot, ..self.usual_config(context) };
         if random.happens(knobs.flags) { self.varied(usual, knobs, &mut random) } else { usual }
+    }
+
+    /// Adds the settings that stay the same at each start.
+    pub(super) fn member_config(&self, config: Config, knobs: &Knobs) -> MemberConfig {
+        let mut config = MemberConfig::new(config);
+        config.archive.clone_from(&self.archive.borrow());
+        config.leader_priority = knobs.leader_priority(self.at);
+        config.redirects_clients = knobs.redirect != 0;
+        config
     }
 
     fn rollback(&self, knobs: &Knobs) -> Option<RollbackSetting> {

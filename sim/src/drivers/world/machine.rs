@@ -310,11 +310,10 @@ impl Machine {
         let disk = WorldDisk::new(Rc::clone(&context), Rc::clone(&self));
         let init = InitDaemon::none(&logger);
         let world = World { net, disk, clock, seed, journal: logger, init };
-        let archive = self.archive.borrow().clone();
+        let config = self.member_config(config, &context.knobs);
         let life = async {
             let recorder = |_, _| Ok(self.recorder.take());
-            let running =
-                start_with_recorder(Config { archive, ..config }, world, Some(&recorder)).await?;
+            let running = start_with_recorder(config, world, Some(&recorder)).await?;
             self.handle.replace(Some(running.handle().clone()));
             self.stop.replace(Some(running.stopper()));
             running.ended().await

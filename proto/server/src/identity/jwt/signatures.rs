@@ -14,6 +14,7 @@ use rustls_pki_types::PrivateKeyDer;
 use std::panic::AssertUnwindSafe;
 
 const OTHER_KIND: &str = "it is another kind of key";
+const UNKNOWN: &str = "auth: invalid auth signature method";
 const MISSING: &str = "auth: missing key data";
 
 /// Signs and verifies with one method. A token never chooses the method.
@@ -26,13 +27,22 @@ pub(super) struct TokenSigner {
 }
 
 impl TokenSigner {
+    pub(super) fn check_options(
+        name: &str,
+        has_public: bool,
+        has_private: bool,
+    ) -> Result<(), String> {
+        let is_symmetric = matches!(Method::named(name).ok_or(UNKNOWN)?, Method::Hmac(_));
+        if has_private || has_public && !is_symmetric { Ok(()) } else { Err(MISSING.into()) }
+    }
+
     /// Reads PEM files or, for HMAC, the raw secret.
     pub(super) fn new(
         name: &str,
         public: Option<&[u8]>,
         private: Option<&[u8]>,
     ) -> Result<TokenSigner, String> {
-        let method = Method::named(name).ok_or("auth: invalid auth signature method")?;
+        let method = Method::named(name).ok_or(UNKNOWN)?;
         let (public, private) = match method {
             Method::Hmac(_) => (None, private.filter(|secret| !secret.is_empty())),
             _ => (public, private),

@@ -2,6 +2,8 @@
 
 mod autopilot;
 mod backups;
+mod compat;
+mod member;
 mod rollback;
 mod root_password;
 pub(super) mod traffic;
@@ -9,6 +11,11 @@ pub(super) mod traffic;
 pub use autopilot::{ArchiveReader, AutopilotConfig};
 #[doc(hidden)]
 pub use backups::Backups;
+#[doc(hidden)]
+pub use compat::{COMPACT_AT_QUOTA, DISCONNECT_CLIENTS, PEERS_RESTRICTED};
+pub use compat::{NO_REDIRECTS, UNSAFE_NO_FSYNC};
+#[doc(hidden)]
+pub use member::MemberConfig;
 // The released name. A deprecated type alias would break imports of the variants.
 pub use rollback::RollbackSetting as WayBackSetting;
 pub use rollback::{EtcdVersion, RollbackSetting};
@@ -16,14 +23,12 @@ pub use root_password::RootPassword;
 
 use super::archive::ArchiveWriter;
 use crate::api::Access;
-use crate::api::RedirectMode;
 use crate::identity::Authentication;
 pub use crate::telemetry::audit::AuditLevel;
 use crate::telemetry::audit::AuditWriter;
 pub use crate::telemetry::metrics::FeatureGate;
 use crate::telemetry::spans::Tracing;
 use crate::telemetry::timing::SlowThresholds;
-use keel_core::limits::LEADER_PRIORITY_DEFAULT;
 use keel_core::members::Cluster;
 use keel_core::planner::FileOptions;
 pub use keel_host::disk::CommitMethod;
@@ -40,7 +45,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use traffic::Traffic;
 
-/// Everything that a server needs to know before it starts.
+/// What a server needs to know before it starts.
+// Releases have frozen its fields: a new setting goes into `MemberConfig`.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The data directory (`--data-dir`).
@@ -122,31 +128,6 @@ pub const QUOTA_DEFAULT: i64 = 2 * 1024 * 1024 * 1024;
 /// How long a graceful stop waits for clients, like etcd's request timeout.
 pub const DRAIN: Duration = Duration::from_secs(7);
 
-/// Among [`Config::gates`], it lets the clients of a sick member wait (`--redirect-clients=false`).
-pub const NO_REDIRECTS: FeatureGate =
-    FeatureGate { name: "RedirectClients", stage: "BETA", on: false };
-
-/// Among [`Config::gates`], it makes a member that cannot serve look dead (`--disconnect-clients`).
-#[doc(hidden)]
-pub const DISCONNECT_CLIENTS: FeatureGate =
-    FeatureGate { name: "DisconnectClients", stage: "BETA", on: true };
-
-/// Among [`Config::gates`], it compacts the oldest history before the quota is reached (`--compact-at-quota`).
-#[doc(hidden)]
-pub const COMPACT_AT_QUOTA: FeatureGate =
-    FeatureGate { name: "CompactAtQuota", stage: "BETA", on: true };
-
-/// Among [`Config::gates`], it acknowledges writes that are not durable (`--unsafe-no-fsync`).
-pub const UNSAFE_NO_FSYNC: FeatureGate =
-    FeatureGate { name: "UnsafeNoFsync", stage: "ALPHA", on: true };
-
-/// The field of [`Config::shown`] that holds the leader priority: the released struct can get no new one.
-const LEADER_PRIORITY: &str = "leader-priority";
-
-/// The field of [`Config::shown`] that says whether the peer port refuses the certificates of clients.
-#[doc(hidden)]
-pub const PEERS_RESTRICTED: &str = "peers-restricted";
-
 /// The longest election timeout.
 const ELECTION_MAX: Duration = Duration::from_secs(50);
 
@@ -182,14 +163,6 @@ pub fn check_intervals(heartbeat: Duration, election: Duration) -> Result<(), St
 pub const LISTEN_PEER: &str = "--listen-peer-urls";
 
 impl Config {
-    pub(super) fn redirect_mode(&self) -> RedirectMode {
-        match [NO_REDIRECTS, DISCONNECT_CLIENTS].map(|gate| self.gates.contains(&gate)) {
-            [true, _] => RedirectMode::Off,
-            [false, false] => RedirectMode::Redirect,
-            [false, true] => RedirectMode::Disconnect,
-        }
-    }
-
     /// A member with the settings of an etcd without flags, which listens nowhere yet.
     #[must_use]
     pub fn new(
@@ -233,23 +206,6 @@ impl Config {
             tracing: None,
             recording: None,
         }
-    }
-
-    /// The same member with a leader priority (`--leader-priority`).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_leader_priority(mut self, priority: u8) -> Config {
-        self.shown.retain(|(name, _)| name != LEADER_PRIORITY);
-        if priority != LEADER_PRIORITY_DEFAULT {
-            self.shown.push((LEADER_PRIORITY.to_owned(), priority.into()));
-        }
-        self
-    }
-
-    pub(crate) fn leader_priority(&self) -> u8 {
-        let field = self.shown.iter().find(|(name, _)| name == LEADER_PRIORITY);
-        let priority = field.and_then(|(_, value)| value.as_u64()?.try_into().ok());
-        priority.unwrap_or(LEADER_PRIORITY_DEFAULT)
     }
 
     /// Every address to listen on, with the traffic that it serves.

@@ -14,7 +14,6 @@
 use super::http_server::{HttpServer, serve};
 use super::peers::unread_counters;
 use crate::admission::Slot;
-use crate::api::shadow::Shadow;
 use crate::api::{Access, RequestBody, StartupPages, classify, page_response};
 use crate::member::config::traffic::Traffic;
 use crate::member::config::{Config, Listen};
@@ -76,7 +75,6 @@ struct StartupState {
     metrics: Metrics,
     /// Those of shard 0, once the member has its state.
     services: OnceLock<Services>,
-    shadow: OnceLock<Shadow>,
     ready: Stop,
     closed: Stop,
     ports: Mutex<Option<oneshot::Receiver<Vec<OpenPort>>>>,
@@ -91,8 +89,7 @@ impl Startup {
         let metrics = Metrics::new();
         metrics.register(Process::default());
         let (ready, closed, ports) = (Stop::new(), Stop::new(), Mutex::new(Some(ports)));
-        let (services, shadow) = (OnceLock::new(), OnceLock::new());
-        let state = StartupState { metrics, services, shadow, ready, closed, ports };
+        let state = StartupState { metrics, services: OnceLock::new(), ready, closed, ports };
         (Startup(Arc::new(state)), sender)
     }
 
@@ -109,16 +106,6 @@ impl Startup {
     /// Waits until the server ends.
     pub async fn closed(&self) {
         self.0.closed.triggered().await;
-    }
-
-    /// Makes the member start as a shadow. The released [`Config`] can get no field for that.
-    #[doc(hidden)]
-    pub fn set_shadow(&self, shadow: Shadow) {
-        self.0.shadow.get_or_init(|| shadow);
-    }
-
-    pub(in crate::member) fn shadow(&self) -> Option<Shadow> {
-        self.0.shadow.get().cloned()
     }
 
     /// From now on the metrics are the member's.

@@ -3,7 +3,7 @@
 use crate::api::VERSION;
 use crate::identity::TokenKind;
 use crate::member::config::traffic::Traffic;
-use crate::member::config::{Config, Listen, PEERS_RESTRICTED, SET_MEMBER_LOCAL_ADDR, StartupLine};
+use crate::member::config::{Config, Listen, MemberConfig, SET_MEMBER_LOCAL_ADDR, StartupLine};
 use keel_core::View;
 use keel_host::logger::{Logger, go_duration};
 use serde_json::Value;
@@ -95,15 +95,25 @@ pub fn recovered(logger: &Logger, tokens: &TokenKind, node: &keel_core::Config, 
 }
 
 /// Authentication guards only the clients' port, which an operator who has enabled it may not expect.
-pub(in crate::member) fn warn_of_open_peer_port(logger: &Logger, config: &Config, view: &View) {
-    let is_open =
-        config.shown.iter().any(|(name, value)| name == PEERS_RESTRICTED && *value == false);
-    if is_open && view.auth.is_enabled() {
+pub(in crate::member) fn warn_of_open_peer_port(
+    logger: &Logger,
+    config: &MemberConfig,
+    view: &View,
+) {
+    if config.has_open_peer_port && view.auth.is_enabled() {
         logger.warn(
             "authentication is enabled, but any user who reaches the peer port can read and change the store; \
              set --peer-client-cert-auth with --peer-cert-allowed-cn, or with a CA that signs only peers",
             &[],
         );
+    }
+}
+
+/// In rollback mode: etcd would start on more history than its own quota admits.
+pub(in crate::member) fn warn_of_history_for_etcd(logger: &Logger, config: &MemberConfig) {
+    if config.compacts_at_quota {
+        let text = "--compact-at-quota keeps more history than fits etcd's quota: compact before a rollback, or give etcd a larger one";
+        logger.warn(text, &[]);
     }
 }
 

@@ -4,7 +4,7 @@ use super::RollbackRunner;
 use super::marker::Marker;
 use super::recovery::StoredRollback;
 use super::writer::{EtcdWriter, clear};
-use crate::member::config::{COMPACT_AT_QUOTA, Config, EtcdVersion, RollbackSetting};
+use crate::member::config::{Config, EtcdVersion, RollbackSetting};
 use keel_core::command::Command;
 use keel_core::disk_budget::{DiskBudget, FreeSpace};
 use keel_core::node::still;
@@ -56,10 +56,6 @@ impl StoredRollback {
             }
             None => open(&writer, &config.files, boot, free_space)?,
         };
-        if config.gates.contains(&COMPACT_AT_QUOTA) {
-            let text = "--compact-at-quota keeps more history than fits etcd's quota: compact before a rollback, or give etcd a larger one";
-            logger.warn(text, &[]);
-        }
         let rollback =
             rollback.with_quota(config.node.quota_bytes).with_token_ttl(config.authentication.ttl);
         Ok(Some(RollbackRunner::new(rollback, writer, logger)))

@@ -2,10 +2,9 @@
 
 use super::actions::{self, InitialState};
 use crate::admission::Admission;
-use crate::api::shadow::Shadow;
 use crate::member::archive::{ArchiveEnd, ArchiveParts, ArchiveTurn};
 use crate::member::autopilot::{PeerHost, Pilot};
-use crate::member::config::{AutopilotConfig, COMPACT_AT_QUOTA, CompactionPace, Config};
+use crate::member::config::{AutopilotConfig, CompactionPace, MemberConfig};
 use crate::member::driver::publisher::StatePublisher;
 use crate::member::driver::recorder::{OpenRecorder, RecordedNode};
 use crate::member::driver::{Driver, MemberFiles, Scrubber, ServiceRequests, Shutdown};
@@ -18,6 +17,7 @@ use crate::member::monitor::lifecycle_log;
 use crate::member::monitor::notes::Notes;
 use crate::member::monitor::quota_warning::QuotaWarning;
 use crate::member::monitor::slow_log::log_slow_requests;
+use crate::member::rollback::RollbackRunner;
 use crate::member::runtime::ServerRuntime;
 use crate::node::LeaderClient;
 use crate::peer::headers::PeerIdentity;
@@ -25,12 +25,14 @@ use crate::telemetry::audit::AuditLog;
 use crate::telemetry::top::CallCounts;
 use crate::{Handle, HubHandle, MemberInfo, Metrics, PublishedState, Timing};
 use keel_core::auth::Tokens;
+use keel_core::members::Member;
 use keel_core::mvcc::Usage;
 use keel_core::node::{AutoCompaction, StartTimes};
-use keel_core::{Input, NodeId, Resources, Ticket};
+use keel_core::{Boot, Input, NodeId, Planner, Resources, Ticket};
 use keel_host::storage::Storage;
 use keel_host::{Failure, Host, Logger, Stop, Time};
 use keel_transport::balancer::has_dedicated_driver;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -55,39 +57,101 @@ pub(super) struct Engine {
     pub(super) archive: Option<ArchiveEnd>,
 }
 
-impl Engine {
+/// What the parts of an engine are made from.
+pub(super) struct EngineBuilder<'a, H> {
+    pub(super) config: &'a MemberConfig,
+    pub(super) host: &'a PeerHost<H>,
+    pub(super) seed: u64,
+    pub(super) logger: &'a Logger,
+    pub(super) metrics: &'a Metrics,
+    pub(super) admission: &'a Admission,
+    pub(super) stop: &'a Stop,
+}
+
+impl<H: ServerRuntime> EngineBuilder<'_, H> {
     /// Recovers the state on the disk and creates the driver, which the caller runs on this thread.
     ///
     /// # Errors
     ///
     /// The disk's data is unusable, or this member does not fit the cluster.
-    #[expect(clippy::too_many_arguments, reason = "each is a part of the server")]
-    pub(super) async fn make<H: ServerRuntime>(
-        config: &Config,
-        (host, pilot): (PeerHost<H>, Option<&mut Pilot>),
+    pub(super) async fn build(
+        &self,
         mut disk: Box<dyn Storage>,
-        seed: u64,
-        logger: &Logger,
-        metrics: Metrics,
-        (hubs, admission): (Vec<HubHandle>, Admission),
-        stop: Stop,
+        pilot: Option<&mut Pilot>,
         recorder: OpenRecorder<'_>,
-        shadow: Option<Shadow>,
+        hubs: Vec<HubHandle>,
     ) -> Result<(Engine, PeerServices, Driver<H>), Failure> {
-        let time = host.time().clone();
-        let (timing, slow) = Timing::new(move || time.now(), config.limits.slow);
-        let audit = open_audit_log(config, &host, logger, &metrics)?;
-        let any_host = host.erased();
+        let EngineBuilder { config, host, seed, logger, metrics, .. } = *self;
+        let audit = self.open_audit_log()?;
         let routes = pilot.as_ref().map(|pilot| pilot.routes.clone()).unwrap_or_default();
+        let any_host = host.erased();
         let load = actions::load(config, &any_host, pilot, seed, &host.runtime, &mut *disk, logger);
         let (state, rollback) = Box::pin(load).await?;
-        let InitialState { node_config: mine, initial_cluster: mut introduced, planner, boot } =
-            state;
-        let rollback = rollback.map(|rollback| rollback.with_metrics(&metrics));
+        let InitialState { node_config: mine, initial_cluster, planner, boot } = state;
+
+        let node = self.node(&mine, boot, &planner, &mut *disk, recorder)?;
+        let (handle, requests, publisher) = self.channels(&mine, &node, hubs);
+        if config.defragment_from > 0 {
+            let usage = node.view().kv.usage();
+            defragment(host, logger, handle.clone(), usage, config.defragment_from);
+        }
+        let (turn, archive) = self.start_archive(&mine, &handle)?.unzip();
+        let (leader, leader_calls) = LeaderClient::new(LEADER_CALLS_MAX);
+        let (info, collector) = self.member_info(&mine, leader, audit.clone());
         let version = rollback.as_ref().map(|rollback| rollback.version.reported());
+        let files = self.files(planner, disk, rollback, turn, &handle);
+
+        let (inputs, peer_inputs) = mpsc::channel(PEER_INPUTS_MAX);
+        let mut others = initial_cluster.members;
+        others.remove(&mine.id);
+        let mut peers = PeerServices {
+            me: self.peer_identity(&mine),
+            handle: handle.clone(),
+            initial_peers: others.keys().copied().collect(),
+            inputs,
+            leader_calls,
+            routes,
+            readers: Vec::new(),
+            version,
+        };
+        let links = self.links(&mine, &others, &mut peers);
+
+        let finish = Stop::new();
+        let driver = Driver::new(
+            config,
+            node,
+            files,
+            (requests, publisher),
+            (links, peer_inputs),
+            (self.notes(&mine, audit), HealthLog::new(logger.clone(), mine.election)),
+            Shutdown::new(config, finish.clone(), self.stop.clone(), Ticket(handle.next_id())),
+        )
+        .with_shadow(config.shadow.clone());
+        metrics.gates(&config.gates);
+        metrics.switches(&config.switches());
+        Ok((Engine { handle, info, finish, collector, archive }, peers, driver))
+    }
+
+    /// Opens the audit log, if there is one.
+    fn open_audit_log(&self) -> Result<AuditLog, Failure> {
+        let Some(audit) = &self.config.audit else { return Ok(AuditLog::default()) };
+        let time = self.host.time().clone();
+        let (log, writer) = AuditLog::new(audit.level, time, self.logger, self.metrics);
+        (audit.start)(&audit.outputs, writer)?;
+        Ok(log)
+    }
+
+    /// The node, on the state that was recovered.
+    fn node(
+        &self,
+        mine: &keel_core::Config,
+        boot: Boot,
+        planner: &Planner,
+        disk: &mut dyn Storage,
+        recorder: OpenRecorder<'_>,
+    ) -> Result<RecordedNode, Failure> {
+        let EngineBuilder { config, host, seed, logger, .. } = *self;
         let (now, unix) = (host.time().now(), host.time().unix());
-        let first = first_id(unix, mine.id);
-        let id = mine.id;
         let recorder = recorder(seed, unix.saturating_sub(Duration::from_nanos(now.0)))?;
         let starts = match mine.auto_compaction {
             AutoCompaction::Periodic(kept) => {
@@ -95,55 +159,91 @@ impl Engine {
             }
             AutoCompaction::Off | AutoCompaction::Revision(_) => None,
         };
-        let compacts_at_quota = config.gates.contains(&COMPACT_AT_QUOTA);
         let resources = Resources::new(config.limits.memory_bytes, planner.is_disk_full())
             .monitored()
-            .with_leader_priority(config.leader_priority())
-            .compacting_at_quota(compacts_at_quota)
+            .with_leader_priority(config.leader_priority)
+            .compacting_at_quota(config.compacts_at_quota)
             .with_expired_revision(starts.as_ref().and_then(StartTimes::expired_revision))
-            .shadowing(shadow.is_some())
+            .shadowing(config.shadow.is_some())
             .spilling();
         let mut node =
             RecordedNode::with_resources(mine.clone(), boot, seed, now, resources, recorder);
         if let Some(starts) = starts {
-            record_start(starts, node.view().kv.revision(), &mut *disk, logger);
+            record_start(starts, node.view().kv.revision(), disk, logger);
         }
         node.reply_with_views();
         node.set_read_ahead(disk.read_ahead());
         if let Some(CompactionPace { versions, pause }) = config.compaction_pace {
             node.step(now, Input::CompactionPace { versions, pause });
         }
-        lifecycle_log::recovered(logger, &config.authentication.tokens, &mine, &node.view());
+        lifecycle_log::recovered(logger, &config.authentication.tokens, mine, &node.view());
         lifecycle_log::warn_of_open_peer_port(logger, config, &node.view());
-        let shared = PublishedState::new(
-            node.view(),
-            node.status(),
-            first,
-            Tokens::new(config.authentication.ttl),
-        );
-        let (sender, inbox) = mpsc::channel(config.limits.inbox);
-        let (first, ahead) = mpsc::channel(config.limits.inbox);
-        let handle = Handle::new(sender, first, Arc::clone(&shared));
-        if config.defragment_from > 0 {
-            let usage = node.view().kv.usage();
-            defragment(&host, logger, handle.clone(), usage, config.defragment_from);
-        }
-        let owner = (mine.cluster_id, id);
-        let archive = start_archive(config, &handle, owner, logger, &metrics)?;
-        let (turn, archive) = archive.unzip();
-        let finish = Stop::new();
-        let (leader, asks) = LeaderClient::new(LEADER_CALLS_MAX);
+        Ok(node)
+    }
+
+    /// The services' handle to the node, and the driver's ends of it: for requests, and for views and events.
+    fn channels(
+        &self,
+        mine: &keel_core::Config,
+        node: &RecordedNode,
+        hubs: Vec<HubHandle>,
+    ) -> (Handle, ServiceRequests, StatePublisher) {
+        let first = first_id(self.host.time().unix(), mine.id);
+        let tokens = Tokens::new(self.config.authentication.ttl);
+        let shared = PublishedState::new(node.view(), node.status(), first, tokens);
+        let (sender, inbox) = mpsc::channel(self.config.limits.inbox);
+        let (sender_ahead, ahead) = mpsc::channel(self.config.limits.inbox);
+        (
+            Handle::new(sender, sender_ahead, Arc::clone(&shared)),
+            ServiceRequests::new(inbox, ahead, mine.election),
+            StatePublisher::new(shared, node.status(), hubs),
+        )
+    }
+
+    /// Starts the archive if there is one.
+    fn start_archive(
+        &self,
+        mine: &keel_core::Config,
+        handle: &Handle,
+    ) -> Result<Option<(ArchiveTurn, ArchiveEnd)>, Failure> {
+        let config = self.config;
+        let Some(writer) = &config.archive else { return Ok(None) };
+        let owner = config.autopilot.as_ref().map(AutopilotConfig::archive_owner);
+        let turn = ArchiveTurn::new(owner.unwrap_or_default());
+        let (finish, finished) = (Stop::new(), Stop::new());
+        writer.start(ArchiveParts {
+            handle: handle.clone(),
+            turn: turn.clone(),
+            cluster: mine.cluster_id,
+            member: mine.id,
+            log_dir: config.wal_dir.clone().unwrap_or_else(|| config.data_dir.join("member/log")),
+            logger: self.logger.clone(),
+            metrics: self.metrics.clone(),
+            finish: finish.clone(),
+            finished: finished.clone(),
+        })?;
+        Ok(Some((turn, ArchiveEnd { finish, finished })))
+    }
+
+    /// What the services know about the member. Starts the tasks that take their slow requests and their spans.
+    fn member_info(
+        &self,
+        mine: &keel_core::Config,
+        leader: LeaderClient,
+        audit: AuditLog,
+    ) -> (Arc<MemberInfo>, Option<Collector>) {
+        let EngineBuilder { config, host, logger, metrics, .. } = *self;
+        let time = host.time().clone();
+        let (timing, slow) = Timing::new(move || time.now(), config.limits.slow);
         host.spawn(log_slow_requests(logger.clone(), host.time().clone(), slow));
-        metrics.gates(&config.gates);
         if config.limits.extensive {
             metrics.extensive();
         }
-        let tracing = config.tracing.clone();
-        let tracing = tracing.map(|tracing| Collector::begin(&any_host.runtime, logger, tracing));
-        let (spans, collector) = tracing.unzip();
-        let info = Arc::new(MemberInfo {
+        let begin = |tracing| Collector::begin(&host.erased().runtime, logger, tracing);
+        let (spans, collector) = config.tracing.clone().map(begin).unzip();
+        let info = MemberInfo {
             cluster_id: mine.cluster_id,
-            member_id: id.0,
+            member_id: mine.id.0,
             request_bytes: config.limits.request_bytes,
             txn_ops: config.limits.txn_ops,
             quota_bytes: mine.quota_bytes,
@@ -153,74 +253,79 @@ impl Engine {
             timing,
             spans: spans.unwrap_or_default(),
             logger: logger.clone(),
-            audit: audit.clone(),
+            audit,
             counts: CallCounts::default(),
-        });
-        let me = PeerIdentity {
-            cluster: mine.cluster_id,
-            member: id,
-            peer_urls: config.advertise_peer_urls.clone().into(),
         };
-        let (input_sender, news) = mpsc::channel(PEER_INPUTS_MAX);
-        introduced.members.remove(&id);
-        let urls = introduced.members.iter().map(|(id, member)| (*id, member.peer_urls.clone()));
-        let patience = mine.election + Duration::from_secs(1);
-        let turn = turn.map(|turn| (turn, config.unarchived_bytes_max()));
-        let scrubber = Scrubber::new(logger, &metrics);
+        (Arc::new(info), collector)
+    }
+
+    /// The driver's files. Starts the task that releases quarantined copies.
+    fn files(
+        &self,
+        planner: Planner,
+        disk: Box<dyn Storage>,
+        rollback: Option<RollbackRunner>,
+        turn: Option<ArchiveTurn>,
+        handle: &Handle,
+    ) -> MemberFiles<H> {
+        let EngineBuilder { config, host, logger, metrics, stop, .. } = *self;
         if let Some(quarantine) = disk.quarantine() {
-            let time = host.runtime.time().clone();
             // A start on a tight disk must not refuse writes before the copies are listed.
             handle.set_has_spare_copy(true);
             host.runtime.spawn(holders::release_copies(
                 quarantine,
                 handle.clone(),
-                time,
+                host.runtime.time().clone(),
                 logger.clone(),
                 stop.clone(),
             ));
         }
-        let files = MemberFiles::new(host.runtime.clone(), planner, disk, rollback, turn, scrubber);
+        if rollback.is_some() {
+            lifecycle_log::warn_of_history_for_etcd(logger, config);
+        }
+        let rollback = rollback.map(|rollback| rollback.with_metrics(metrics));
+        let turn = turn.map(|turn| (turn, config.unarchived_bytes_max()));
+        let scrubber = Scrubber::new(logger, metrics);
+        MemberFiles::new(host.runtime.clone(), planner, disk, rollback, turn, scrubber)
+    }
+
+    fn peer_identity(&self, mine: &keel_core::Config) -> PeerIdentity {
+        let peer_urls = self.config.advertise_peer_urls.clone().into();
+        PeerIdentity { cluster: mine.cluster_id, member: mine.id, peer_urls }
+    }
+
+    /// The links to the `others`. Adds to `peers` the shards that read their streams.
+    fn links(
+        &self,
+        mine: &keel_core::Config,
+        others: &BTreeMap<NodeId, Member>,
+        peers: &mut PeerServices,
+    ) -> PeerLinks<PeerHost<H>> {
         let mut links = PeerLinks::new(
-            host,
-            me.clone(),
-            input_sender.clone(),
-            metrics.clone(),
-            patience,
-            urls.collect(),
+            self.host.clone(),
+            peers.me.clone(),
+            peers.inputs.clone(),
+            self.metrics.clone(),
+            mine.election + Duration::from_secs(1),
+            others.iter().map(|(id, member)| (*id, member.peer_urls.clone())).collect(),
         )
-        .with_routes(routes.clone())
-        .with_admission(admission)
-        .with_logger(logger.clone());
-        let others = (1..config.shards.get()).filter(|_| has_dedicated_driver(config.shards.get()));
-        let readers = others.map(|_| links.add_reader_shard()).collect();
-        let publisher = StatePublisher::new(shared, node.status(), hubs);
-        let notes = Notes::new(logger.clone(), metrics, id)
-            .warning_from(config.limits.slow.apply)
+        .with_routes(peers.routes.clone())
+        .with_admission(self.admission.clone())
+        .with_logger(self.logger.clone());
+        let shards = self.config.shards.get();
+        if has_dedicated_driver(shards) {
+            peers.readers.extend((1..shards).map(|_| links.add_reader_shard()));
+        }
+        links
+    }
+
+    fn notes(&self, mine: &keel_core::Config, audit: AuditLog) -> Notes {
+        let quota = (!self.config.compacts_at_quota).then(|| QuotaWarning::new(mine.quota_bytes));
+        Notes::new(self.logger.clone(), self.metrics.clone(), mine.id)
+            .warning_from(self.config.limits.slow.apply)
             .expecting_heartbeats(mine.heartbeat)
-            .with_quota_warning((!compacts_at_quota).then(|| QuotaWarning::new(mine.quota_bytes)))
-            .with_audit_log(audit);
-        let driver = Driver::new(
-            config,
-            node,
-            files,
-            (ServiceRequests::new(inbox, ahead, mine.election), publisher),
-            (links, news),
-            (notes, HealthLog::new(logger.clone(), mine.election)),
-            Shutdown::new(config, finish.clone(), stop, Ticket(handle.next_id())),
-        )
-        .with_shadow(shadow);
-        let introduced = introduced.members.into_keys().collect();
-        let peers = PeerServices {
-            me,
-            handle: handle.clone(),
-            initial_peers: introduced,
-            inputs: input_sender,
-            leader_calls: asks,
-            routes,
-            readers,
-            version,
-        };
-        Ok((Engine { handle, info, finish, collector, archive }, peers, driver))
+            .with_quota_warning(quota)
+            .with_audit_log(audit)
     }
 }
 
@@ -237,20 +342,6 @@ fn record_start(mut starts: StartTimes, revision: i64, disk: &mut dyn Storage, l
             &[("error", error.to_string().into())],
         );
     }
-}
-
-/// Opens the audit log, if there is one.
-fn open_audit_log<H: Host>(
-    config: &Config,
-    host: &H,
-    logger: &Logger,
-    metrics: &Metrics,
-) -> Result<AuditLog, Failure> {
-    let Some(audit) = &config.audit else { return Ok(AuditLog::default()) };
-    let time = host.time().clone();
-    let (log, writer) = AuditLog::new(audit.level, time, logger, metrics);
-    (audit.start)(&audit.outputs, writer)?;
-    Ok(log)
 }
 
 /// Defragments the store if enough of its space is free. Clients are served meanwhile.
@@ -281,32 +372,6 @@ fn defragment<H: Host>(host: &H, logger: &Logger, handle: Handle, usage: Usage, 
 fn first_id(unix: Duration, member: NodeId) -> u64 {
     let millis = u64::try_from(unix.as_millis()).unwrap_or(u64::MAX);
     (member.0 << 48) | ((millis & 0xff_ffff_ffff) << 8)
-}
-
-/// Starts the archive if there is one.
-fn start_archive(
-    config: &Config,
-    handle: &Handle,
-    (cluster, member): (u64, NodeId),
-    logger: &Logger,
-    metrics: &Metrics,
-) -> Result<Option<(ArchiveTurn, ArchiveEnd)>, Failure> {
-    let Some(writer) = &config.archive else { return Ok(None) };
-    let owner = config.autopilot.as_ref().map(AutopilotConfig::archive_owner).unwrap_or_default();
-    let turn = ArchiveTurn::new(owner);
-    let (finish, finished) = (Stop::new(), Stop::new());
-    writer.start(ArchiveParts {
-        handle: handle.clone(),
-        turn: turn.clone(),
-        cluster,
-        member,
-        log_dir: config.wal_dir.clone().unwrap_or_else(|| config.data_dir.join("member/log")),
-        logger: logger.clone(),
-        metrics: metrics.clone(),
-        finish: finish.clone(),
-        finished: finished.clone(),
-    })?;
-    Ok(Some((turn, ArchiveEnd { finish, finished })))
 }
 
 #[cfg(test)]

@@ -5,12 +5,12 @@
 //!   shard 0…n listeners for clients, watch hub      ├─► the first failure stops all of them
 //! ```
 
-use super::engine::Engine;
+use super::engine::{Engine, EngineBuilder};
 use crate::admission::{Admission, Supervisor};
 use crate::api::Redirection;
 use crate::member::archive::ArchiveEnd;
 use crate::member::autopilot::{PeerHost, Pilot, PilotEnd};
-use crate::member::config::Config;
+use crate::member::config::MemberConfig;
 use crate::member::driver::Driver;
 use crate::member::driver::recorder::OpenRecorder;
 use crate::member::listen::early_ports::Handover;
@@ -82,8 +82,8 @@ pub struct RunningServer<R, D> {
 ///
 /// The disk's data is unusable, this member does not fit the cluster, or an address for peers
 /// cannot be used.
-pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
-    config: &Arc<Config>,
+pub async fn start_member<R: ServerRuntime, D: Disk>(
+    config: &Arc<MemberConfig>,
     parts: ServerParts<'_, R, D>,
     handover: Option<Handover<R>>,
     place: impl Fn(Shard<R>) -> Result<(), Failure>,
@@ -94,20 +94,17 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
         HubHandle::for_shards(config.shards, seed).into_iter().unzip();
     let peer_host = PeerHost::new(host.clone());
     let mut pilot = Pilot::new(config, &peer_host.erased(), seed, &logger);
-    let shadow = handover.as_ref().and_then(|handover| handover.startup.shadow());
     let admission = Admission::new(config.limits.memory_bytes, Some(metrics.held_back()));
-    let engine = Engine::make(
+    let builder = EngineBuilder {
         config,
-        (peer_host.clone(), pilot.as_mut()),
-        into_storage(disk),
+        host: &peer_host,
         seed,
-        &logger,
-        metrics.clone(),
-        (hubs.clone(), admission.clone()),
-        stop.clone(),
-        recorder,
-        shadow.clone(),
-    );
+        logger: &logger,
+        metrics: &metrics,
+        admission: &admission,
+        stop: &stop,
+    };
+    let engine = builder.build(into_storage(disk), pilot.as_mut(), recorder, hubs.clone());
     let (engine, peers, driver) = engine.await?;
     let Engine { handle, info, finish, collector, archive } = engine;
     host.spawn(holders::release_views(
@@ -126,10 +123,10 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
             .with_admission(admission.clone())
             .with_redirection(Arc::clone(&redirection))
             .with_autopilot(config.autopilot.as_ref().map(|it| it.status.clone()))
-            .with_shadow(shadow.clone())
+            .with_shadow(config.shadow.clone())
     };
     let first = services(hubs[0].clone());
-    shadow.iter().for_each(|shadow| shadow.start(&first));
+    config.shadow.iter().for_each(|shadow| shadow.start(&first));
     let checks = Corruption {
         host: AnyHost::of(host.clone()),
         me: peers.me.clone(),
@@ -187,8 +184,7 @@ pub async fn start_with_handover<R: ServerRuntime, D: Disk>(
             place(shard)?;
         }
     }
-    // An embedded or simulated server has no handover, and the usage of its process is not its own.
-    if handover.is_some() {
+    if config.owns_process {
         let supervisor = Supervisor::new(&admission, shards * listeners, logger.clone());
         host.supervise(supervisor, config.limits.memory_bytes, &logger);
     }

@@ -1,0 +1,52 @@
+//! The parsers of flags that list URLs and hosts.
+
+use super::flags::FlagText;
+use keel_process::listen_address;
+use keel_server::config::Listen;
+use keel_tools::exit::ExitError;
+use keel_wire::messages::urls::{list, normalize_url, split_host_port};
+
+/// URLs at which others reach this member.
+pub(super) fn advertised(flag: FlagText<'_>) -> Result<Vec<String>, ExitError> {
+    let urls = list(flag.text()).map_err(|why| flag.refused(why))?;
+    match urls.iter().find(|url| split_host_port(url).0.is_empty()) {
+        Some(url) => Err(flag.refused(format!("unexpected empty host ({url})"))),
+        None => Ok(urls),
+    }
+}
+
+/// URLs to listen on, each once.
+pub(super) fn listened(flag: FlagText<'_>) -> Result<Vec<Listen>, ExitError> {
+    let mut all = Vec::new();
+    for text in flag.text().split(',').filter(|text| !text.trim().is_empty()) {
+        let url = normalize_url(text).map_err(|why| flag.refused(why))?;
+        let addr = listen_address(&url).map_err(|why| flag.refused(why))?;
+        if all.iter().all(|one: &Listen| one.url != url) {
+            all.push(Listen { url, addr });
+        }
+    }
+    Ok(all)
+}
+
+/// URLs of other members, or none.
+pub(super) fn optional(flag: FlagText<'_>) -> Result<Vec<String>, ExitError> {
+    match flag.text().trim() {
+        "" => Ok(Vec::new()),
+        text => list(text).map_err(|why| flag.invalid(why)),
+    }
+}
+
+/// Origins of web pages, or `*`.
+pub(super) fn origins(flag: FlagText<'_>) -> Result<Vec<String>, ExitError> {
+    match flag.text() {
+        "*" => Ok(vec![String::from("*")]),
+        text => {
+            text.split(',').map(|url| normalize_url(url).map_err(|why| flag.invalid(why))).collect()
+        }
+    }
+}
+
+/// Host names. An empty one counts, so that a lone comma does not allow all.
+pub(super) fn hosts(flag: FlagText<'_>) -> Result<Vec<String>, ExitError> {
+    Ok(flag.text().split(',').map(String::from).collect())
+}
