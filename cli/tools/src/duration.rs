@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 /// Units and their seconds. Go knows the first [`GO_UNITS`].
-const UNITS: [(&str, f64); 9] = [
+const UNITS: [(&str, f64); 10] = [
     ("ns", 1e-9),
     ("us", 1e-6),
-    ("µs", 1e-6),
+    // The micro sign, and the Greek letter.
+    ("\u{b5}s", 1e-6),
+    ("\u{3bc}s", 1e-6),
     ("ms", 1e-3),
     ("s", 1.0),
     ("m", 60.0),
@@ -14,7 +16,7 @@ const UNITS: [(&str, f64); 9] = [
     ("d", 86_400.0),
     ("w", 604_800.0),
 ];
-const GO_UNITS: usize = 7;
+const GO_UNITS: usize = 8;
 
 /// Parses a duration that is not negative.
 #[must_use]
@@ -29,10 +31,10 @@ pub fn parse_with_days(text: &str) -> Option<Duration> {
 }
 
 fn parse_in(text: &str, units: &[(&str, f64)]) -> Option<Duration> {
-    if text == "0" {
+    let mut rest = text.strip_prefix('+').unwrap_or(text);
+    if rest == "0" {
         return Some(Duration::ZERO);
     }
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
     if rest.is_empty() {
         return None;
     }
