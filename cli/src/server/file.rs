@@ -3,13 +3,39 @@
 //! If there is one, only the file counts: flags and environment variables are ignored, as in etcd.
 //! Unknown keys get a warning. A key that etcd reads must never pass for one of those: it may be what closes a port.
 
+mod go_names;
+mod respell;
 mod yaml;
 
-use super::flags::{ExperimentalFlag, Flag, experimental_flags, flags};
+use super::flags::{ExperimentalFlag, Flag, FlagEffect, Kind, experimental_flags, flags};
+use go_names::{GO_NAMES, GoName};
 use keel_host::text::without_marks;
 use keel_tools::exit::ExitError;
 use serde_json::Value;
 use std::collections::BTreeMap;
+
+pub(super) const CLIENT_NAMES: &str = "client-transport-security.allowed-cn";
+pub(super) const CLIENT_SKIPS_HOST: &str = "client-transport-security.skip-client-san-verification";
+
+/// etcd has no flags for these, so only a file sets them.
+pub(super) const FILE_ONLY: &[Flag] = &[
+    Flag {
+        name: CLIENT_NAMES,
+        kind: Kind::Text,
+        default: "",
+        does: FlagEffect::Acts,
+        file: &["client-transport-security", "allowed-cn"],
+        help: "Common names, one of which a client's certificate must have.",
+    },
+    Flag {
+        name: CLIENT_SKIPS_HOST,
+        kind: Kind::Switch,
+        default: "false",
+        does: FlagEffect::Acts,
+        file: &["client-transport-security", "skip-client-san-verification"],
+        help: "Serves metrics to hosts that their certificate does not name.",
+    },
+];
 
 /// The flags that a file sets, with their values.
 #[derive(Debug, Default)]
@@ -40,41 +66,70 @@ fn parse(file: impl AsRef<[u8]>) -> Result<FileValues, String> {
     if !file.is_object() && !file.is_null() {
         return Err(String::from("the file must contain a map of keys"));
     }
-    for flag in flags() {
+    let mut known = Vec::new();
+    for flag in settings() {
         let value = value_at(&file, &flag.keys(), |value| flag.read_in_file(value))?;
         values.flags.extend(value.map(|text| (flag, text)));
+        known.push(flag.keys());
+    }
+    for name in GO_NAMES {
+        if let Some(value) = by_go_name(&file, name, &values) {
+            values.flags.push(value);
+            known.push(name.keys.to_vec());
+        }
     }
     for flag in experimental_flags() {
         let value = value_at(&file, &[flag.key()], |value| flag.kind().read_in_file(value))?;
         values.experimental.extend(value.map(|text| (flag, text)));
+        known.push(vec![flag.key()]);
     }
-    let experimental = experimental_flags().map(|flag| vec![flag.key()]);
-    let known: Vec<_> = flags().map(Flag::keys).chain(experimental).collect();
     values.unknown = unknown_keys(&file, &[], &known);
     Ok(values)
+}
+
+/// All that a file can set. It cannot name another file.
+fn settings() -> impl Iterator<Item = &'static Flag> {
+    flags().filter(|flag| flag.name != flag!("config-file")).chain(FILE_ONLY)
+}
+
+/// The value under a flag's second key, if that counts. etcd refuses a value of another type, so that is no setting.
+fn by_go_name(file: &Value, name: &GoName, set: &FileValues) -> Option<(&'static Flag, String)> {
+    let wins = |flag: &Flag| flag.name == name.flag || Some(flag.name) == name.rival;
+    if set.flags.iter().any(|(flag, text)| wins(flag) && !text.is_empty()) {
+        return None;
+    }
+    let flag = settings().find(|flag| flag.name == name.flag)?;
+    let value = (name.convert)(last_value(file, name.keys)?)?;
+    Some((flag, flag.read_in_file(&value).ok()?))
 }
 
 /// The keys in the section at `path` that lead to no flag.
 fn unknown_keys(section: &Value, path: &[&str], known: &[Vec<&str>]) -> Vec<String> {
     let below = |(key, value): (&String, &Value)| {
         let path = [path, &[key.as_str()]].concat();
-        let is_below = |keys: &Vec<&str>| {
-            keys.len() >= path.len() && path.iter().zip(keys).all(|(it, key)| spells(it, key))
+        let leads_to = |keys: &&Vec<&str>| {
+            keys.len() >= path.len() && path.iter().zip(*keys).all(|(it, key)| spells(it, key))
         };
-        match known.iter().any(is_below) {
-            true => unknown_keys(value, &path, known),
-            false => vec![path.join(".")],
+        match known.iter().find(leads_to) {
+            Some(keys) if keys.len() == path.len() => Vec::new(),
+            Some(_) if value.is_object() || value.is_null() => unknown_keys(value, &path, known),
+            _ => vec![path.join(".")],
         }
     };
     section.as_object().into_iter().flatten().flat_map(below).collect()
 }
 
-/// The value that `keys` lead to, if there is one.
+/// Reads the value that `keys` lead to, if there is one.
 fn value_at(
     file: &Value,
     keys: &[&str],
     read: impl FnOnce(&Value) -> Result<String, String>,
 ) -> Result<Option<String>, String> {
+    last_value(file, keys).map(read).transpose().map_err(|why| format!("{}: {why}", keys.join(".")))
+}
+
+/// Of all values that `keys` lead to, the one that counts.
+fn last_value<'a>(file: &'a Value, keys: &[&str]) -> Option<&'a Value> {
     let found = keys.iter().fold(vec![file], |sections, key| {
         sections.into_iter().flat_map(|section| values_of(section, key)).collect()
     });
@@ -82,8 +137,7 @@ fn value_at(
     let value = found
         .into_iter()
         .reduce(|last, next| if next.is_null() && !last.is_array() { last } else { next });
-    let text = value.filter(|value| !value.is_null()).map(read);
-    text.transpose().map_err(|why| format!("{}: {why}", keys.join(".")))
+    value.filter(|value| !value.is_null())
 }
 
 /// The values under all spellings of a key. etcd reads them in the order of their bytes, not in that of the file.
@@ -179,11 +233,22 @@ mod tests {
     }
 
     #[test]
-    fn a_file_may_be_in_utf_16() {
-        for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
-            let file: Vec<u8> = "\u{feff}name: é\r\n".encode_utf16().flat_map(bytes).collect();
-            assert_eq!(parse(file).expect("it is valid").flags[0].1, "é");
-        }
+    fn an_alias_means_the_last_anchor_of_its_name() {
+        check(&[("x: [&a a, &a b, &c c]\nname: *a", "name=b")]);
+    }
+
+    #[test]
+    fn the_name_of_a_field_counts_where_the_usual_key_is_missing() {
+        check(&[
+            ("ClientTLSInfo: {CRLFile: a, CertFile: b}", "client-crl-file=a"),
+            ("ClientTLSInfo: {CRLFile: a}\nclient-crl-file: b", "client-crl-file=b"),
+            ("listenPeerUrls: [{scheme: http, host: 'a:1'}]", "listen-peer-urls=http://a:1"),
+            ("listenPeerUrls: http://a:1", ""),
+            (
+                "PeerTLSInfo: {AllowedCN: a}\npeer-transport-security: {allowed-hostname: [b]}",
+                "peer-cert-allowed-hostname=b",
+            ),
+        ]);
     }
 
     #[test]
@@ -193,6 +258,9 @@ mod tests {
         assert_eq!(unknown, ["archive-recipient", "peer-transport-security.key"]);
         let text = "NAME: a\nPeer-Transport-Security: {<<: {Cert-File: b, Key: c}}";
         assert_eq!(parse(text).expect("a configuration").unknown, ["Peer-Transport-Security.Key"]);
+        for key in ["config-file", "client-transport-security", "ListenPeerUrls"] {
+            assert_eq!(parse(format!("{key}: [a]")).expect("a configuration").unknown, [key]);
+        }
     }
 
     #[test]

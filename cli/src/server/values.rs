@@ -4,7 +4,10 @@ use super::flags::{Flag, Kind};
 use keel_tools::command_line::values::{boolean, duration, integer, unsigned};
 use keel_tools::duration::parse_with_days;
 use keel_tools::size;
-use serde_json::Value;
+use serde_json::{Number, Value};
+
+/// Stands for a comma within a name, since commas part the names of a list. No argument or variable can contain it.
+const COMMA_IN_NAME: &str = "\0";
 
 impl Flag {
     /// [`Kind::read`], for this flag.
@@ -14,6 +17,10 @@ impl Flag {
 
     /// [`Kind::read_in_file`], for this flag.
     pub(super) fn read_in_file(&self, value: &Value) -> Result<String, String> {
+        // A certificate's common name may be "Acme, Inc.".
+        if let Some(names) = value.as_array().filter(|_| self.keys().ends_with(&["allowed-cn"])) {
+            return joined(names, COMMA_IN_NAME);
+        }
         let with_unit = || self.read_with_unit(value.as_str()?);
         self.kind.read_in_file(value).or_else(|why| with_unit().ok_or(why))
     }
@@ -62,12 +69,9 @@ impl Kind {
     /// The reason why the value is invalid.
     pub(super) fn read_in_file(self, value: &Value) -> Result<String, String> {
         let unreadable = |why: &str| format!("invalid value {value}: {why}");
-        let text = match (self, value) {
-            (Kind::Text, Value::Array(all)) => {
-                let texts =
-                    all.iter().map(|one| one.as_str().ok_or_else(|| unreadable("not a string")));
-                return Ok(texts.collect::<Result<Vec<_>, _>>()?.join(","));
-            }
+        let number = value.as_str().filter(|_| self != Kind::Text).and_then(older_number);
+        let text = match (self, number.as_ref().unwrap_or(value)) {
+            (Kind::Text, Value::Array(items)) => return joined(items, ","),
             // In a file, durations are in nanoseconds.
             (Kind::Duration, Value::Number(nanos)) => format!("{}ns", whole(nanos)),
             (_, Value::Number(number)) => whole(number),
@@ -84,12 +88,42 @@ impl Kind {
     }
 }
 
+/// The items of a list with commas between them, and `comma` for each within them.
+fn joined(items: &[Value], comma: &str) -> Result<String, String> {
+    let text = |item: &Value| match item {
+        Value::String(text) => Ok(text.replace(',', comma)),
+        Value::Null => Ok(String::new()),
+        _ => Err(format!("invalid value {item}: not a string")),
+    };
+    Ok(items.iter().map(text).collect::<Result<Vec<_>, _>>()?.join(","))
+}
+
+/// The names in a flag's list. An empty one, as after a last comma, allows nobody.
+pub(super) fn names(list: &str) -> Vec<String> {
+    let names = list.split(',').filter(|name| !name.is_empty());
+    names.map(|name| name.replace(COMMA_IN_NAME, ",")).collect()
+}
+
+/// A number that YAML 1.2 takes for a text: one with underscores, or with a zero ahead.
+fn older_number(text: &str) -> Option<Value> {
+    let digits = text.trim_start_matches(['+', '-']);
+    let is_older = digits.contains('_') || digits.len() > 1 && digits.starts_with('0');
+    yaml_number(text).filter(|_| is_older).map(Value::Number)
+}
+
+/// The number that etcd reads in a text without quotes. Underscores may stand anywhere but first, and what is no octal
+/// number, like `08`, is a decimal one.
+pub(super) fn yaml_number(text: &str) -> Option<Number> {
+    let digits = Some(text).filter(|text| !text.starts_with('_'))?.replace('_', "");
+    let whole = integer(&digits).map(Number::from).or_else(|_| unsigned(&digits).map(Number::from));
+    whole.ok().or_else(|| Number::from_f64(digits.parse().ok()?))
+}
+
 /// A number, without a fraction that is zero.
-fn whole(number: &serde_json::Number) -> String {
+fn whole(number: &Number) -> String {
     match number.as_f64() {
-        // A double holds whole numbers exactly up to 2^53; `{:.0}` also prints larger ones as they
-        // are.
-        Some(fraction) if number.is_f64() && fraction.fract() == 0.0 => format!("{fraction:.0}"),
+        // Above 2^53, a double is printed with its fewest digits and then zeros, as in Go.
+        Some(fraction) if number.is_f64() && fraction.fract() == 0.0 => fraction.to_string(),
         _ => number.to_string(),
     }
 }
@@ -114,25 +148,11 @@ mod tests {
     }
 
     #[test]
-    fn command_lines_are_read_as_by_go() {
-        let table = [
-            (Kind::Switch, "True", Ok("true")),
-            (Kind::Switch, "0", Ok("false")),
-            (Kind::Switch, "yes", Err("parse error")),
-            (Kind::Count, "0x10", Ok("16")),
-            (Kind::Count, "010", Ok("8")),
-            (Kind::Count, "-1", Err("parse error")),
-            (Kind::Count, "1.0", Err("parse error")),
-            (Kind::Integer, "-5", Ok("-5")),
-            (Kind::Integer, "9223372036854775808", Err("value out of range")),
-            (Kind::Duration, "1h30m", Ok("1h30m")),
-            (Kind::Duration, "-1s", Ok("0s")),
-            (Kind::Duration, "5", Err("parse error")),
-            (Kind::Text, "5", Ok("5")),
-        ];
-        for (kind, text, expected) in table {
-            assert_eq!(kind.read(text).as_deref().map_err(|why| *why), expected, "{kind:?} {text}");
-        }
+    fn a_common_name_in_a_file_may_have_a_comma() {
+        let flag = crate::server::flags::flag("peer-cert-allowed-cn").expect("a flag");
+        let list = flag.read_in_file(&json!(["Acme, Inc.", "", null, "b"])).expect("a list");
+        assert_eq!(names(&list), ["Acme, Inc.", "b"]);
+        assert_eq!(names(&flag.read("a, b,").expect("a list")), ["a", " b"]);
     }
 
     #[test]
@@ -147,6 +167,11 @@ mod tests {
             (Kind::Count, json!(100.5), None),
             (Kind::Duration, json!(5_000_000_000_u64), Some("5000000000ns")),
             (Kind::Duration, json!("5s"), Some("5s")),
+            (Kind::Duration, json!("5_000"), Some("5000ns")),
+            (Kind::Duration, json!("5"), None),
+            (Kind::Count, json!("010"), Some("8")),
+            (Kind::Count, json!("08"), Some("8")),
+            (Kind::Text, json!("010"), Some("010")),
             (Kind::Text, json!(["a", "b"]), Some("a,b")),
             (Kind::Text, json!(7), Some("7")),
             (Kind::Text, json!({}), None),

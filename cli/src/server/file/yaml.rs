@@ -1,13 +1,18 @@
 //! Reads YAML as etcd's library does, which turns it into JSON.
 
+use super::respell::respelled;
+use crate::server::values::yaml_number;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{EnumAccess, VariantAccess};
 use serde_json::{Map, Value};
 use std::borrow::Cow;
 use std::fmt;
 
 /// The first document of a text; `null` if it has none.
 pub(super) fn first_document(text: &str) -> Result<Value, serde_yaml_ng::Error> {
+    let text = &respelled(text);
     let first = serde_yaml_ng::Deserializer::from_str(text).next();
     first.map_or(Ok(Value::Null), |document| Reader { text }.deserialize(document))
 }
@@ -73,6 +78,17 @@ impl<'de> Visitor<'de> for Reader<'_> {
         std::iter::from_fn(|| items.next_element_seed(self).transpose()).collect()
     }
 
+    /// A value with a tag. As in etcd, an unknown tag means nothing.
+    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Value, A::Error> {
+        let (tag, value): (String, _) = tagged.variant()?;
+        let meant = match (tag.as_str(), value.newtype_variant_seed(self)?) {
+            ("binary", value) => value.as_str().and_then(decoded).map(Value::String),
+            ("int" | "float", Value::String(text)) => yaml_number(&text).map(Value::Number),
+            (_, value) => Some(value),
+        };
+        meant.ok_or_else(|| Error::custom(format!("invalid value for the tag !!{tag}")))
+    }
+
     fn visit_str<E>(self, text: &str) -> Result<Value, E> {
         Ok(text.into())
     }
@@ -100,4 +116,10 @@ impl<'de> Visitor<'de> for Reader<'_> {
     fn visit_none<E>(self) -> Result<Value, E> {
         Ok(Value::Null)
     }
+}
+
+/// The text in some lines of base64.
+fn decoded(lines: &str) -> Option<String> {
+    let bytes = BASE64_STANDARD.decode(lines.replace(['\r', '\n'], "")).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
 }
