@@ -76,7 +76,10 @@ impl Settings {
         environment: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Invocation, ExitError> {
         let mut settings = Settings {
-            values: flags().map(|flag| (flag.name, flag.default.to_owned())).collect(),
+            values: flags()
+                .chain(super::file::FILE_ONLY)
+                .map(|flag| (flag.name, flag.default.to_owned()))
+                .collect(),
             set: BTreeMap::new(),
             emptied: BTreeSet::new(),
             file: None,

@@ -8,6 +8,7 @@ mod prepare;
 
 pub(super) use prepare::prepare;
 
+use super::file::CLIENT_SKIPS_HOST;
 use super::settings::Settings;
 use files::{CLIENTS, CertificateRules, PEERS, TlsFiles};
 use keel_host::tls::{ClientTls, Connector, Credentials, Suites, Trust};
@@ -36,7 +37,8 @@ pub(super) fn secured(settings: &Settings, config: Config) -> Result<Config, Exi
     let skips: bool = settings.parsed(flag!("peer-skip-client-san-verification"))?;
     let of_clients = CertificateRules { from_its_host: false, names_users: true };
     // In etcd, too, a client that reads metrics has to connect from a host in its certificate.
-    let of_metrics = CertificateRules { from_its_host: true, names_users: false };
+    let from_its_host = !settings.parsed::<bool>(CLIENT_SKIPS_HOST)?;
+    let of_metrics = CertificateRules { from_its_host, names_users: false };
     let of_peers = CertificateRules { from_its_host: !skips, names_users: false };
     let tls = Credentials {
         clients: clients.server(&suites, of_clients).map(|server| Arc::new(server) as _),

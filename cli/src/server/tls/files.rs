@@ -1,11 +1,14 @@
 //! The TLS flags of one kind of port. Those for clients and for peers differ only in their names.
 
+use super::super::file::CLIENT_NAMES;
 use super::super::settings::Settings;
+use super::super::values;
 use keel_host::tls::{
     AllowedNames, CertificateSource, CertifiedPair, ClientRequirements, ClientTls, Connector,
     ServerTls, Suites, Trust,
 };
 use keel_tools::exit::ExitError;
+use keel_wire::messages::urls::target;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -21,6 +24,8 @@ pub(super) struct TlsFiles {
     /// Whether clients must have certificates.
     pub(super) demanding: bool,
     allowed: AllowedNames,
+    /// The names that other members must have at such ports. The common names of clients are not among them.
+    of_servers: AllowedNames,
     /// Whether the certificate is self-signed.
     pub(super) own: bool,
     /// Errors about a certificate without its key, or the other way round, where neither is needed.
@@ -39,7 +44,7 @@ pub(super) struct TlsFlagNames {
     pub(super) authorities: &'static str,
     pub(super) revoked: &'static str,
     pub(super) demanding: &'static str,
-    pub(super) common_names: Option<&'static str>,
+    pub(super) common_names: &'static str,
     pub(super) hosts: &'static str,
 }
 
@@ -56,7 +61,7 @@ pub(super) const CLIENTS: TlsFlagNames = TlsFlagNames {
     authorities: flag!("trusted-ca-file"),
     revoked: flag!("client-crl-file"),
     demanding: flag!("client-cert-auth"),
-    common_names: None,
+    common_names: CLIENT_NAMES,
     hosts: flag!("client-cert-allowed-hostname"),
 };
 
@@ -69,7 +74,7 @@ pub(super) const PEERS: TlsFlagNames = TlsFlagNames {
     authorities: flag!("peer-trusted-ca-file"),
     revoked: flag!("peer-crl-file"),
     demanding: flag!("peer-client-cert-auth"),
-    common_names: Some(flag!("peer-cert-allowed-cn")),
+    common_names: flag!("peer-cert-allowed-cn"),
     hosts: flag!("peer-cert-allowed-hostname"),
 };
 
@@ -95,7 +100,9 @@ impl TlsFiles {
             let why = "ClientKeyFile and ClientCertFile must both be present or both absent";
             format!("{why}: key: {key}, cert: {cert}]")
         });
-        let secure = |flag: &&str| settings.text(flag).to_ascii_lowercase().contains("https://");
+        let secure = |flag: &&str| {
+            settings.text(flag).split(',').any(|url| target(url.trim()).is_some_and(|(tls, _)| tls))
+        };
         let needed = names.listens.is_empty() || names.listens.iter().any(secure);
         let mut unpaired = Vec::new();
         let mut settled = |pair: Result<Option<CertifiedPair>, String>| match pair {
@@ -117,17 +124,28 @@ impl TlsFiles {
                 revoked: None,
                 demanding: false,
                 allowed: AllowedNames::Everybody,
+                of_servers: AllowedNames::Everybody,
                 own: true,
                 unpaired,
             });
         }
+        let allowed = match allowed(settings, names) {
+            // As in etcd, rules that no port uses may contradict each other.
+            Err(_) if !needed || given.is_none() => AllowedNames::Everybody,
+            allowed => allowed?,
+        };
+        let of_servers = match allowed {
+            AllowedNames::Names(_) if names.own == CLIENTS.own => AllowedNames::Everybody,
+            _ => allowed.clone(),
+        };
         Ok(TlsFiles {
             shown: shown.or_else(|| given.clone()),
             pair: given,
             authorities: file(names.authorities).map(PathBuf::from),
             revoked: file(names.revoked).map(PathBuf::from),
             demanding: settings.parsed(names.demanding)?,
-            allowed: allowed(settings, names)?,
+            allowed,
+            of_servers,
             own: false,
             unpaired,
         })
@@ -154,8 +172,8 @@ impl TlsFiles {
     pub(super) fn client(&self, suites: &Suites) -> Connector {
         let trust = match &self.authorities {
             _ if self.own => Trust::Anybody,
-            Some(path) => Trust::Signed(path.clone(), self.allowed.clone()),
-            None => Trust::System(self.allowed.clone()),
+            Some(path) => Trust::Signed(path.clone(), self.of_servers.clone()),
+            None => Trust::System(self.of_servers.clone()),
         };
         Connector::new(Arc::new(ClientTls::new(self.shown.clone(), suites.clone(), trust)))
     }
@@ -185,11 +203,8 @@ pub(super) struct CertificateRules {
 }
 
 fn allowed(settings: &Settings, names: &TlsFlagNames) -> Result<AllowedNames, ExitError> {
-    let list = |name| -> Vec<String> {
-        settings.text(name).split(',').filter(|one| !one.is_empty()).map(String::from).collect()
-    };
-    let common_names = names.common_names.map(list).unwrap_or_default();
-    let hosts = list(names.hosts);
+    let [common_names, hosts] =
+        [names.common_names, names.hosts].map(|flag| values::names(settings.text(flag)));
     match (common_names.is_empty(), hosts.is_empty()) {
         (true, true) => Ok(AllowedNames::Everybody),
         (false, true) => Ok(AllowedNames::Names(common_names)),

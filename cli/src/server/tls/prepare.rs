@@ -98,11 +98,10 @@ fn own(
 fn idle(settings: &Settings, names: &TlsFlagNames, files: &TlsFiles) -> Vec<StartupLine> {
     let mut flags = vec![names.revoked];
     if files.own {
-        flags.extend([names.authorities, names.demanding, names.hosts]);
-        flags.extend(names.common_names);
-    } else if names.common_names.is_none() {
+        flags.extend([names.authorities, names.demanding, names.hosts, names.common_names]);
+    } else if names.own == CLIENTS.own {
         // For peers, they also apply to the servers that this member connects to.
-        flags.push(names.hosts);
+        flags.extend([names.hosts, names.common_names]);
     }
     let is_set = |flag: &&str| !matches!(settings.text(flag), "" | "false");
     let remark = |flag: &str| StartupLine {
