@@ -311,6 +311,9 @@ fn auto_compaction(settings: &Settings) -> Result<AutoCompaction, ExitError> {
             Ok(0) => Ok(AutoCompaction::Off),
             Ok(kept) if kept > 0 => Ok(AutoCompaction::Revision(kept)),
             Err(_) if duration::parse(retention) == Some(Duration::ZERO) => Ok(AutoCompaction::Off),
+            Err(_) if retention.strip_prefix('-').and_then(duration::parse).is_some() => {
+                Ok(AutoCompaction::Off)
+            }
             // etcd takes a time, too, and its nanoseconds for a number of revisions.
             Err(_) => duration::parse(retention)
                 .and_then(|time| i64::try_from(time.as_nanos()).ok())

@@ -83,6 +83,7 @@ impl FeatureGates {
             let Some((gate, value)) = pair.split_once('=') else {
                 return Err(misread(format!("missing bool value for {pair}")));
             };
+            let gate = gate.trim_end();
             let value = boolean(value.trim()).map_err(|_| {
                 misread(format!("invalid value of {gate}={value}, err: parse error"))
             })?;

@@ -64,7 +64,10 @@ impl Settings {
     ) -> Result<Invocation, ExitError> {
         let mut args = args.into_iter().peekable();
         let health = args.next_if(|word| word == HEALTH).is_some();
-        let wanted = Settings::read_flags(args, environment)?;
+        let mut wanted = Settings::read_flags(args, environment)?;
+        if let Invocation::Serve(settings) = &mut wanted {
+            settings.forget_sample_cluster();
+        }
         Ok(match wanted {
             Invocation::Serve(settings) if health => Invocation::Health(settings),
             wanted => wanted,
@@ -96,8 +99,8 @@ impl Settings {
         }
         let environment: Vec<(String, String)> = environment.into_iter().collect();
         let named = environment.iter().find(|(name, _)| name == CONFIG_FILE_VARIABLE);
-        let named = matches.get_one(flag!("config-file")).or(named.map(|(_, value)| value));
-        if let Some(path) = named.filter(|path: &&String| !path.is_empty()) {
+        let named = [matches.get_one(flag!("config-file")), named.map(|(_, value)| value)];
+        if let Some(path) = named.into_iter().flatten().find(|path: &&String| !path.is_empty()) {
             let file = super::file::read(path)?;
             for (flag, value) in file.flags {
                 settings.set(flag, value, SettingSource::File)?;
@@ -130,14 +133,27 @@ impl Settings {
         Ok(Invocation::Serve(Box::new(settings)))
     }
 
-    /// Sets a flag. An empty text, which templates may leave, means the default.
+    /// Sample files spell out etcd's default for `--initial-cluster`. A member with a name takes that for no list.
+    fn forget_sample_cluster(&mut self) {
+        let list = flag!("initial-cluster");
+        if self.text(list) == "default=http://localhost:2380"
+            && self.text(flag!("name")) != "default"
+        {
+            self.set.remove(list);
+            self.values.insert(list, String::new());
+        }
+    }
+
+    /// Sets a flag. An empty text, which templates may leave, means the default; but an empty token gives
+    /// other ids in etcd, and the members of a cluster must agree on them.
     fn set(
         &mut self,
         flag: &'static Flag,
         text: String,
         source: SettingSource,
     ) -> Result<(), ExitError> {
-        if flag.kind == Kind::Text && text.is_empty() {
+        if flag.kind == Kind::Text && text.is_empty() && flag.name != flag!("initial-cluster-token")
+        {
             if source == SettingSource::Line {
                 self.emptied.insert(flag.name);
             }
@@ -362,9 +378,12 @@ fn command() -> Command {
 /// Converts arguments for clap: Go accepts one dash or two, and takes whatever follows a flag as
 /// its value.
 fn in_claps_form(args: impl IntoIterator<Item = String>) -> Result<Vec<String>, ExitError> {
-    let mut args = args.into_iter();
+    let mut args = args.into_iter().peekable();
     let mut out = Vec::new();
     while let Some(arg) = args.next() {
+        if arg == "--" && args.peek().is_none() {
+            break;
+        }
         let Some(text) = dashed(&arg) else {
             return Err(ExitError::new(format!("{arg:?} is not a valid flag")));
         };
