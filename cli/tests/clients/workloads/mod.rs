@@ -54,7 +54,7 @@ fn keel_serves_what_etcd_serves_and_restarts() {
         Err(why) => cannot_run(why),
     };
     let (mut served, mut excused, mut failed) = (0, Vec::new(), Vec::new());
-    for seed in seeds() {
+    for seed in keel_testing::seeds(DEFAULT_SEEDS) {
         let workload = Workload::new(&generator, seed);
         println!("{workload}");
         let outcomes = workload.compare(&etcd.etcd).expect("volumes can be mounted");
@@ -67,15 +67,6 @@ fn keel_serves_what_etcd_serves_and_restarts() {
     println!("{served} served; served by neither: {excused:?}");
     assert!(failed.is_empty(), "these seeds failed: {failed:?}");
     assert!(served > excused.len(), "too few workloads were served to show anything");
-}
-
-fn seeds() -> Range<u64> {
-    let Ok(text) = env::var("KEEL_SEEDS") else { return DEFAULT_SEEDS };
-    let number = |text: &str| text.parse::<u64>().expect("KEEL_SEEDS is N or FROM..TO");
-    match text.split_once("..") {
-        Some((from, to)) => number(from)..number(to),
-        None => number(&text)..number(&text) + 1,
-    }
 }
 
 type Served = Result<(), Fault>;

@@ -47,6 +47,17 @@ pub fn https_exchange(
     endpoint: &str,
     request: &str,
 ) -> String {
+    let answer = https_send(authority, shown, endpoint, request).and_then(io::read_to_string);
+    answer.expect("the server responds and closes the connection")
+}
+
+/// Sends a request's bytes over TLS, and returns where to read the response.
+pub fn https_send(
+    authority: &Authority,
+    shown: Option<&[String; 2]>,
+    endpoint: &str,
+    request: &str,
+) -> io::Result<impl Read + use<>> {
     let mut roots = RootCertStore::empty();
     let signer = CertificateDer::from_pem_file(authority.file()).expect("the file is valid PEM");
     roots.add(signer).expect("the authority is a valid root");
@@ -63,10 +74,7 @@ pub fn https_exchange(
     let name = "localhost".try_into().expect("localhost is a valid server name");
     let connection =
         ClientConnection::new(Arc::new(config), name).expect("the TLS configuration is valid");
-    let socket = TcpStream::connect(endpoint).expect("the server accepts connections");
-    let mut stream = StreamOwned::new(connection, socket);
-    stream.write_all(request.as_bytes()).expect("the server takes the request");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("the server responds and closes the connection");
-    answer
+    let mut stream = StreamOwned::new(connection, TcpStream::connect(endpoint)?);
+    stream.write_all(request.as_bytes())?;
+    Ok(stream)
 }

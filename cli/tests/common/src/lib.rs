@@ -54,6 +54,7 @@ pub use keel_runtime_testing::disk_suite;
 
 use std::ffi::OsStr;
 use std::fmt::Display;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::pin::{Pin, pin};
 use std::process::Command;
@@ -94,6 +95,16 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
 #[track_caller]
 pub fn cannot_run(why: impl Display) -> ! {
     panic!("this machine cannot run this test: {why}; `.ci/needs` lists what tests need");
+}
+
+/// The seeds that `KEEL_SEEDS` names, or else the usual ones.
+pub fn seeds(usual: Range<u64>) -> Range<u64> {
+    let Ok(text) = std::env::var("KEEL_SEEDS") else { return usual };
+    let number = |text: &str| text.parse::<u64>().expect("KEEL_SEEDS is N or FROM..TO");
+    match text.split_once("..") {
+        Some((from, to)) => number(from)..number(to),
+        None => number(&text)..number(&text) + 1,
+    }
 }
 
 /// The runtime that `KEEL_RUNTIME` chooses for members whose test names none.

@@ -1,6 +1,7 @@
-//! Settings as people write them: what starts an etcd starts ours. The table, settings.txt, has what a
-//! real etcd said to each line; no server is started here.
+//! Examples of what no seed draws: logs, certificates, odd URLs, complete setups, and what only one server takes. The
+//! table has what a real etcd said to each line; no server is started here.
 
+use crate::only_keel_refuses;
 use keel_cli::server::{Invocation, Settings, check};
 use keel_testing::cannot_run;
 use keel_testing::files::{self, temp_dir};
@@ -20,9 +21,9 @@ fn what_starts_an_etcd_starts_ours() {
     if let Err(why) = make_files(dir.path()) {
         cannot_run(why);
     }
-    // Default data directories are relative. This test is alone in its process.
+    // Default data directories are relative. No other test here uses a relative path.
     std::env::set_current_dir(dir.path()).expect("the directory is there");
-    let table = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/parity/settings.txt");
+    let table = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/parity/settings/recorded.txt");
     let written = files::read_to_string(&table);
     let (mut actual, mut unexpected, mut missing) = (String::new(), Vec::new(), false);
     for line in written.lines() {
@@ -36,7 +37,8 @@ fn what_starts_an_etcd_starts_ours() {
         let setting = setting.trim_start();
         let refused = ours(setting, dir.path()).err();
         let ours = if refused.is_none() { TAKES } else { REFUSES };
-        if etcd == TAKES && (ours == REFUSES) != missing {
+        let is_listed = refused.as_ref().is_none_or(|it| only_keel_refuses(&it.line).is_ok());
+        if etcd == TAKES && ((ours == REFUSES) != missing || !is_listed) {
             let why = refused.map_or(String::from("it is there by now"), |refused| refused.line);
             unexpected.push(format!("{setting}: {why}"));
         }

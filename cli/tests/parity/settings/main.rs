@@ -1,0 +1,102 @@
+//! Settings as people write them mean to keel what they mean to etcd.
+//!
+//! ```text
+//!   choices ─► input (line, variables, yaml) ─► etcd and keel ─► in_force, admitted
+//! ```
+//!
+//! `KEEL_SEEDS=0..1000` sets the seeds. `recorded` has examples of what no seed draws.
+
+mod admitted;
+mod choices;
+mod in_force;
+mod input;
+mod recorded;
+mod started;
+mod yaml;
+
+use input::Input;
+use keel_testing::net::Net;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// All that etcd takes and keel refuses, by a part of keel's message. `docs/reference/configuration.md` has this list,
+/// and the end of `recorded.txt` has examples.
+const REFUSED: [&str; 8] = [
+    // URLs that cannot be used: without a port, with one that does not exist, or with a query.
+    "URL address does not have the form",
+    "URL must not contain a path",
+    // Flags of etcd 0.4, which etcd ignores without a word.
+    "flag provided but not defined: -peer-election-timeout",
+    // Invalid values under keys that only keel reads.
+    "experimental-",
+    "unknown --wal-commit",
+    // What is YAML only to Go's parser: `{key:}`, `"\'"`, and numbers of more than 64 bits.
+    "found unexpected ':'",
+    "found unknown escape character",
+    "as u128",
+];
+
+/// All that keel may take though etcd refuses it, by a part of etcd's message.
+const TOLERATED: [&str; 7] = [
+    // In a file: a value of another type, such as a number in quotes, or a duration with its unit.
+    "cannot unmarshal",
+    // A slash after a URL.
+    "URL must not contain a path",
+    // YAML that is only valid by version 1.2, or not by its tags.
+    "error converting YAML to JSON",
+    // A blank before a name in `--initial-cluster`.
+    "couldn't find local name",
+    // Peer URLs without that list, for a member without a name.
+    "--initial-cluster has default=",
+    // A name under the usual key and another under the field's name, of which keel warns.
+    "AllowedCN and",
+    "AllowedHostname and",
+];
+
+/// How the servers have taken an input, if there is nothing wrong with that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    SameEffect,
+    BothRefuse,
+    OnlyKeelRefuses(&'static str),
+    OnlyEtcdRefuses(&'static str),
+}
+
+/// An outcome, or what is wrong.
+type Verdict = Result<Outcome, String>;
+
+fn only_keel_refuses(why: &str) -> Verdict {
+    let listed = REFUSED.into_iter().find(|part| why.contains(part));
+    listed.map(Outcome::OnlyKeelRefuses).ok_or_else(|| format!("only keel refuses it: {why}"))
+}
+
+fn only_etcd_refuses(input: &Input, why: &str) -> Verdict {
+    if input.has_overruled && why.starts_with("invalid ") {
+        return Ok(Outcome::OnlyEtcdRefuses("a value that does not count"));
+    }
+    let listed = TOLERATED.into_iter().find(|part| why.contains(part));
+    let listed = listed.or(input.has_empty_text().then_some("an empty text"));
+    listed.map(Outcome::OnlyEtcdRefuses).ok_or_else(|| format!("only etcd refuses it: {why}"))
+}
+
+/// Judges an input for each seed. The servers have a network of their own, since any input may leave them at the
+/// default ports.
+fn judge_all(seeds: Range<u64>, draw: impl Fn(u64) -> Input, judge: impl Fn(&Input) -> Verdict) {
+    let seeds = keel_testing::seeds(seeds);
+    let _net = Net::enter(0, 0);
+    let (mut outcomes, mut failed) = (BTreeMap::<Outcome, u64>::new(), Vec::new());
+    for seed in seeds.clone() {
+        let input = draw(seed);
+        match judge(&input) {
+            Ok(outcome) => *outcomes.entry(outcome).or_default() += 1,
+            Err(why) => {
+                println!("seed {seed}: {why}\n{input}");
+                failed.push(seed);
+            }
+        }
+    }
+    println!("{outcomes:#?}");
+    assert!(failed.is_empty(), "these seeds failed: {failed:?}");
+    let compared = outcomes.get(&Outcome::SameEffect).copied().unwrap_or_default();
+    assert!(compared >= (seeds.end - seeds.start) / 3, "too few inputs start both servers");
+}
