@@ -83,7 +83,6 @@ pub(super) fn remark(options: &Options) -> Option<StartupLine> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::server::{Settings, config};
 
     #[test]

@@ -49,13 +49,11 @@ pub(super) fn auto_compaction(options: &Options) -> Result<AutoCompaction, ExitE
     }
 }
 
-/// A plain number means hours. A negative time turns compaction off.
+/// A plain number means hours.
 fn period(retention: &str) -> Option<Duration> {
-    let hours = retention.parse::<i64>().ok().and_then(|hours| u64::try_from(hours).ok());
-    match (hours, retention.strip_prefix('-')) {
-        (Some(hours), _) => Some(Duration::from_secs(hours.saturating_mul(3600))),
-        (None, Some(time)) => duration::parse(time).map(|_| Duration::ZERO),
-        (None, None) => duration::parse(retention),
+    match retention.parse::<i64>().map(u64::try_from) {
+        Ok(Ok(hours)) => Some(Duration::from_secs(hours.saturating_mul(3600))),
+        _ => time(retention),
     }
 }
 
@@ -63,7 +61,15 @@ fn period(retention: &str) -> Option<Duration> {
 fn revisions(retention: &str) -> Option<i64> {
     match retention.parse::<i64>() {
         Ok(kept) => (kept >= 0).then_some(kept),
-        Err(_) => duration::parse(retention)?.as_nanos().try_into().ok(),
+        Err(_) => time(retention)?.as_nanos().try_into().ok(),
+    }
+}
+
+/// A negative time turns compaction off.
+fn time(retention: &str) -> Option<Duration> {
+    match retention.strip_prefix('-') {
+        Some(time) => duration::parse(time).map(|_| Duration::ZERO),
+        None => duration::parse(retention),
     }
 }
 
@@ -90,6 +96,7 @@ mod tests {
             ("revision", "1000", Some(AutoCompaction::Revision(1000))),
             ("revision", "1us", Some(AutoCompaction::Revision(1000))),
             ("revision", "0s", Some(AutoCompaction::Off)),
+            ("revision", "-1h", Some(AutoCompaction::Off)),
             ("revision", "-1", None),
         ] {
             assert_eq!(kept(mode, retention), expected, "{mode} {retention}");

@@ -12,7 +12,7 @@ mod table;
 pub(super) use experimental::{ExperimentalFlag, Successor, experimental_flags};
 pub(super) use row::FlagText;
 pub use table::GROUPS;
-pub(super) use table::Options;
+pub(super) use table::{CLIENT_NAMES, FILE_ONLY, Options};
 
 /// How a flag's value is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -39,7 +39,8 @@ impl PortsTls {
         let PortsTls { suites, clients, peers } = self;
         let of_clients = CertificateRules { from_its_host: false, names_users: true };
         // In etcd, too, a client that reads metrics has to connect from a host in its certificate.
-        let of_metrics = CertificateRules { from_its_host: true, names_users: false };
+        let from_its_host = !options.skip_client_san_verification;
+        let of_metrics = CertificateRules { from_its_host, names_users: false };
         let from_its_host = !options.peer_skip_client_san_verification;
         let of_peers = CertificateRules { from_its_host, names_users: false };
         Credentials {

@@ -2,19 +2,19 @@
 
 use super::{Flag, Options};
 use crate::server::settings::Settings;
+use crate::server::values;
 use keel_tools::exit::ExitError;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Makes `GROUPS` and `Options` from the same rows.
+/// Makes the list of `ALL` groups and `Options` from the same rows.
 macro_rules! table {
     ($($group:literal {
         $($(#[doc = $help:literal])+ $kind:ident $arguments:tt $(.$method:ident $value:tt)*
             $(=> $field:ident: $type:ty $(= $parser:expr)?)?;)*
     })*) => {
-        /// All flags, in their groups.
-        pub const GROUPS: &[Group] = &[$(Group {
+        const ALL: &[Group] = &[$(Group {
             name: $group,
             flags: &[$(Flag { help: concat!($($help),+).trim_ascii(), ..$kind $arguments $(.$method $value)* }),*],
         }),*];
@@ -136,5 +136,5 @@ plain! {
     Duration => |flag| flag.settings.duration(flag.name);
     String => |flag| Ok(flag.text().to_owned());
     Option<String>, Option<PathBuf> => |flag| Ok((!flag.text().is_empty()).then(|| flag.text().into()));
-    Vec<String> => |flag| Ok(flag.text().split(',').filter(|it| !it.is_empty()).map(String::from).collect());
+    Vec<String> => |flag| Ok(values::names(flag.text()));
 }

@@ -27,6 +27,7 @@ const NO_SOCKETS: &str = "listeners set the socket options that they need";
 
 const CLIENTS: &str = "client-transport-security";
 const PEERS: &str = "peer-transport-security";
+pub(in crate::server) const CLIENT_NAMES: &str = "client-transport-security.allowed-cn";
 
 const fn text(name: &'static str, default: &'static str) -> Flag {
     Flag::new(Kind::Text, name, default)
@@ -47,6 +48,11 @@ const fn count(name: &'static str, default: &'static str) -> Flag {
 const fn duration(name: &'static str, default: &'static str) -> Flag {
     Flag::new(Kind::Duration, name, default)
 }
+
+/// All flags, in their groups.
+pub const GROUPS: &[Group] = ALL.split_last().expect("there are groups").1;
+/// The last group: settings that only a file has.
+pub(in crate::server) const FILE_ONLY: &[Flag] = ALL.last().expect("there are groups").flags;
 
 table! {
     "Member" {
@@ -419,5 +425,14 @@ table! {
         text("runtime", "tokio") => runtime: RuntimeChoice = RuntimeChoice::of;
         /// How tokio's commits reach the write-ahead log: map, write or auto.
         text("wal-commit", "auto") => wal_commit: CommitMethod = runtime::commit_method;
+    }
+
+    // etcd has no flags for these.
+    "Only in a file" {
+        /// Common names, one of which a client's certificate must have.
+        text(CLIENT_NAMES, "").at(&[CLIENTS, "allowed-cn"]) => client_cert_allowed_cn: Vec<String>;
+        /// Serves metrics to hosts that their certificate does not name.
+        switch("client-transport-security.skip-client-san-verification", "false")
+            .at(&[CLIENTS, "skip-client-san-verification"]) => skip_client_san_verification: bool;
     }
 }

@@ -69,7 +69,7 @@ impl PortFlags<'_> {
             authorities: options.trusted_ca_file.clone(),
             revoked: options.client_crl_file.clone(),
             demanding: options.client_cert_auth,
-            common_names: &[],
+            common_names: &options.client_cert_allowed_cn,
             hosts: &options.client_cert_allowed_hostname,
         }
     }
@@ -113,6 +113,11 @@ impl TlsFiles {
         if given.is_none() && flags.auto {
             return TlsFiles::self_signed(flags.kind, options, unpaired);
         }
+        let allowed = match allowed(flags.common_names, flags.hosts) {
+            // As in etcd, rules that no port uses may contradict each other.
+            Err(_) if !flags.is_needed || given.is_none() => AllowedNames::Everybody,
+            allowed => allowed?,
+        };
         Ok(TlsFiles {
             kind: flags.kind,
             shown: shown.or_else(|| given.clone()),
@@ -120,7 +125,7 @@ impl TlsFiles {
             authorities: flags.authorities,
             revoked: flags.revoked,
             demanding: flags.demanding,
-            allowed: allowed(flags.common_names, flags.hosts)?,
+            allowed,
             own_years: None,
             ignores_auto: flags.auto,
             unpaired,
@@ -170,10 +175,15 @@ impl TlsFiles {
 
     /// TLS for connections to such ports of other members.
     pub(super) fn client(&self, suites: &Suites) -> Connector {
+        let of_servers = match (self.kind, &self.allowed) {
+            // The common names of clients are not those of other members.
+            (PortKind::Client, AllowedNames::Names(_)) => AllowedNames::Everybody,
+            (_, allowed) => allowed.clone(),
+        };
         let trust = match &self.authorities {
             _ if self.own_years.is_some() => Trust::Anybody,
-            Some(path) => Trust::Signed(path.clone(), self.allowed.clone()),
-            None => Trust::System(self.allowed.clone()),
+            Some(path) => Trust::Signed(path.clone(), of_servers),
+            None => Trust::System(of_servers),
         };
         Connector::new(Arc::new(ClientTls::new(self.shown.clone(), suites.clone(), trust)))
     }

@@ -2,7 +2,7 @@
 
 use super::PortsTls;
 use super::files::{PortKind, TlsFiles};
-use crate::server::flags::Options;
+use crate::server::flags::{CLIENT_NAMES, Options};
 use keel_host::tls::{SelfSigned, key_advice};
 use keel_server::Config;
 use keel_server::config::{Listen, StartupLine};
@@ -85,7 +85,7 @@ fn own(files: &TlsFiles, listened: &[Listen]) -> Result<Vec<StartupLine>, ExitEr
 fn idle(options: &Options, files: &TlsFiles) -> Vec<StartupLine> {
     let flags: &[&str] = match (files.kind, files.own_years) {
         (PortKind::Client, None) => {
-            &[flag!("client-crl-file"), flag!("client-cert-allowed-hostname")]
+            &[flag!("client-crl-file"), flag!("client-cert-allowed-hostname"), CLIENT_NAMES]
         }
         // The allowed names also apply to the servers that this member connects to.
         (PortKind::Peer, None) => &[flag!("peer-crl-file")],
@@ -94,6 +94,7 @@ fn idle(options: &Options, files: &TlsFiles) -> Vec<StartupLine> {
             flag!("trusted-ca-file"),
             flag!("client-cert-auth"),
             flag!("client-cert-allowed-hostname"),
+            CLIENT_NAMES,
         ],
         (PortKind::Peer, Some(_)) => &[
             flag!("peer-crl-file"),
