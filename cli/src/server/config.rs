@@ -357,7 +357,8 @@ fn cluster(
     let token = settings.text(flag!("initial-cluster-token"));
     let initial = InitialCluster::parse(&written);
     let begins = |initial: &InitialCluster| {
-        let mine = initial.urls_of(name)?;
+        // The list drops blanks before names.
+        let mine = initial.urls_of(name.trim_start())?;
         Ok((initial.cluster(token)?, member_id(mine, token)))
     };
     match initial.as_ref().map_err(String::clone).and_then(begins) {
