@@ -278,6 +278,8 @@ fn meaning(name: &str, logged: &Value) -> Value {
     match name {
         // Each member replaces its name in that list with its own.
         "initial-cluster" => text.split(',').map(|member| unescaped(member.trim())).collect(),
+        // After `ListenPeerUrls: null`, etcd crashes if the machine has a default route.
+        "listen-peer-urls" if *logged == json!([]) => json!(["http://localhost:2380"]),
         _ if name.ends_with("-urls") || name == "cors" => {
             let urls = logged.as_array().into_iter().flatten().filter_map(Value::as_str);
             // Without a scheme, which only a URL in parts can lack, etcd serves plain HTTP.

@@ -37,7 +37,9 @@ const REFUSED: [&str; 8] = [
 ];
 
 /// All that keel may take though etcd refuses it, by a part of etcd's message.
-const TOLERATED: [&str; 7] = [
+const TOLERATED: [&str; 8] = [
+    // An empty section of `discovery-config`.
+    "nil pointer dereference",
     // In a file: a value of another type, such as a number in quotes, or a duration with its unit.
     "cannot unmarshal",
     // A slash after a URL.
