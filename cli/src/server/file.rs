@@ -73,10 +73,12 @@ fn parse(file: impl AsRef<[u8]>) -> Result<FileValues, String> {
         known.push(flag.keys());
     }
     for name in GO_NAMES {
-        if let Some(value) = by_go_name(&file, name, &values) {
-            values.flags.push(value);
+        let value = by_go_name(&file, name, &values);
+        // A value that does not count gets the warning of an unknown key.
+        if value.is_some() || last_value(&file, name.keys).is_none() {
             known.push(name.keys.to_vec());
         }
+        values.flags.extend(value);
     }
     for flag in experimental_flags() {
         let value = value_at(&file, &[flag.key()], |value| flag.kind().read_in_file(value))?;
