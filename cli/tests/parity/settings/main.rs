@@ -21,7 +21,9 @@ use std::ops::Range;
 
 /// All that etcd takes and keel refuses, by a part of keel's message. `docs/reference/configuration.md` has this list,
 /// and the end of `recorded.txt` has examples.
-const REFUSED: [&str; 8] = [
+const REFUSED: [&str; 9] = [
+    // A revocation list that is missing. etcd then refuses every certificate.
+    "revoked.crl",
     // URLs that cannot be used: without a port, with one that does not exist, or with a query.
     "URL address does not have the form",
     "URL must not contain a path",
