@@ -54,6 +54,6 @@ const fn urls(keys: &'static [&'static str], flag: &'static str) -> GoName {
 
 fn url(parts: &Value) -> Option<String> {
     let part = |key| values_of(parts, key).filter_map(Value::as_str).last();
-    let (host, path) = (part("Host").unwrap_or_default(), part("Path").unwrap_or_default());
-    Some(format!("{}://{host}{path}", part("Scheme").unwrap_or("http")))
+    let place = String::from_iter(["Host", "Path"].into_iter().filter_map(part));
+    (!place.is_empty()).then(|| format!("{}://{place}", part("Scheme").unwrap_or("http")))
 }
