@@ -179,7 +179,8 @@ fn cluster(options: &Options) -> Result<(Cluster, NodeId), ExitError> {
     let written = options.initial_cluster.clone().unwrap_or_else(|| own_member_list(options));
     let initial = InitialCluster::parse(&written);
     let begins = |initial: &InitialCluster| {
-        let mine = initial.urls_of(&options.name)?;
+        // The list drops blanks before names.
+        let mine = initial.urls_of(options.name.trim_start())?;
         Ok((initial.cluster(token)?, member_id(mine, token)))
     };
     match initial.as_ref().map_err(String::clone).and_then(begins) {

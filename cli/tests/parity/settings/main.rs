@@ -21,7 +21,9 @@ use std::ops::Range;
 
 /// All that etcd takes and keel refuses, by a part of keel's message. `docs/reference/configuration.md` has this list,
 /// and the end of `recorded.txt` has examples.
-const REFUSED: [&str; 8] = [
+const REFUSED: [&str; 9] = [
+    // A revocation list that is missing. etcd then refuses every certificate.
+    "revoked.crl",
     // URLs that cannot be used: without a port, with one that does not exist, or with a query.
     "URL address does not have the form",
     "URL must not contain a path",
@@ -37,7 +39,9 @@ const REFUSED: [&str; 8] = [
 ];
 
 /// All that keel may take though etcd refuses it, by a part of etcd's message.
-const TOLERATED: [&str; 7] = [
+const TOLERATED: [&str; 8] = [
+    // An empty section of `discovery-config`.
+    "nil pointer dereference",
     // In a file: a value of another type, such as a number in quotes, or a duration with its unit.
     "cannot unmarshal",
     // A slash after a URL.
