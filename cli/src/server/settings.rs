@@ -8,7 +8,6 @@ use keel_server::config::StartupLine;
 use keel_tools::exit::ExitError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 
 /// The subcommand that checks a server's health. etcd has none: its images have a shell for that.
 pub(super) const HEALTH: &str = "healthcheck";
@@ -64,7 +63,10 @@ impl Settings {
     ) -> Result<Invocation, ExitError> {
         let mut args = args.into_iter().peekable();
         let health = args.next_if(|word| word == HEALTH).is_some();
-        let wanted = Settings::read_flags(args, environment)?;
+        let mut wanted = Settings::read_flags(args, environment)?;
+        if let Invocation::Serve(settings) = &mut wanted {
+            settings.forget_sample_cluster();
+        }
         Ok(match wanted {
             Invocation::Serve(settings) if health => Invocation::Health(settings),
             wanted => wanted,
@@ -76,7 +78,10 @@ impl Settings {
         environment: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Invocation, ExitError> {
         let mut settings = Settings {
-            values: flags().map(|flag| (flag.name, flag.default.to_owned())).collect(),
+            values: flags()
+                .chain(flags::FILE_ONLY)
+                .map(|flag| (flag.name, flag.default.to_owned()))
+                .collect(),
             set: BTreeMap::new(),
             emptied: BTreeSet::new(),
             file: None,
@@ -93,8 +98,8 @@ impl Settings {
         }
         let environment: Vec<(String, String)> = environment.into_iter().collect();
         let named = environment.iter().find(|(name, _)| name == CONFIG_FILE_VARIABLE);
-        let named = matches.get_one(flag!("config-file")).or(named.map(|(_, value)| value));
-        if let Some(path) = named.filter(|path: &&String| !path.is_empty()) {
+        let named = [matches.get_one(flag!("config-file")), named.map(|(_, value)| value)];
+        if let Some(path) = named.into_iter().flatten().find(|path: &&String| !path.is_empty()) {
             let file = super::file::read(path)?;
             for (flag, value) in file.flags {
                 settings.set(flag, value, SettingSource::File)?;
@@ -127,14 +132,27 @@ impl Settings {
         Ok(Invocation::Serve(Box::new(settings)))
     }
 
-    /// Sets a flag. An empty text, which templates may leave, means the default.
+    /// Sample files spell out etcd's default for `--initial-cluster`. A member with a name takes that for no list.
+    fn forget_sample_cluster(&mut self) {
+        let list = flag!("initial-cluster");
+        if self.text(list) == "default=http://localhost:2380"
+            && self.text(flag!("name")) != "default"
+        {
+            self.set.remove(list);
+            self.values.insert(list, String::new());
+        }
+    }
+
+    /// Sets a flag. An empty text, which templates may leave, means the default; but an empty token gives
+    /// other ids in etcd, and the members of a cluster must agree on them.
     fn set(
         &mut self,
         flag: &'static Flag,
         text: String,
         source: SettingSource,
     ) -> Result<(), ExitError> {
-        if flag.kind == Kind::Text && text.is_empty() {
+        if flag.kind == Kind::Text && text.is_empty() && flag.name != flag!("initial-cluster-token")
+        {
             if source == SettingSource::Line {
                 self.emptied.insert(flag.name);
             }
@@ -263,12 +281,11 @@ impl Settings {
         value == flag.default || matches!((value, flag.default), ("0" | "0s", "0" | "0s"))
     }
 
-    /// The data directory.
-    pub(super) fn data_dir(&self) -> PathBuf {
-        match self.text(flag!("data-dir")) {
-            "" => PathBuf::from(format!("{}.etcd", self.text(flag!("name")))),
-            dir => PathBuf::from(dir),
-        }
+    /// Whether a flag differs from its default. Templates set flags to that.
+    pub(super) fn is_changed(&self, name: &str) -> bool {
+        flags()
+            .chain(flags::FILE_ONLY)
+            .any(|flag| flag.name == name && self.text(name) != flag.default)
     }
 
     /// Replaces the value of a flag.
@@ -359,9 +376,12 @@ fn command() -> Command {
 /// Converts arguments for clap: Go accepts one dash or two, and takes whatever follows a flag as
 /// its value.
 fn in_claps_form(args: impl IntoIterator<Item = String>) -> Result<Vec<String>, ExitError> {
-    let mut args = args.into_iter();
+    let mut args = args.into_iter().peekable();
     let mut out = Vec::new();
     while let Some(arg) = args.next() {
+        if arg == "--" && args.peek().is_none() {
+            break;
+        }
         let Some(text) = dashed(&arg) else {
             return Err(ExitError::new(format!("{arg:?} is not a valid flag")));
         };
@@ -410,8 +430,8 @@ pub fn help() -> String {
          etcd healthcheck [flags]\n    Check whether the server that was started with these flags \
          is ready: exit code 0 if it is,\n    else 1. Without flags, check the server of this \
          container.\n\n  \
-         etcd check-flags [flags]\n    Check that each flag is known and that its value is \
-         well-formed, and exit.\n\n  \
+         etcd check-flags [flags]\n    Judge the flags as a start does, without reading the \
+         files that they name, and exit.\n\n  \
          etcd gateway start [flags]\n    Forward TCP connections to a cluster.\n\n  \
          etcd grpc-proxy start [flags]\n    Serve clients with shared watches and a cache.\n\n\
          Each flag can also be set by an environment variable: --data-dir is ETCD_DATA_DIR.\n\
@@ -422,9 +442,20 @@ pub fn help() -> String {
 }
 
 #[cfg(test)]
+impl Settings {
+    /// The settings of a server with this command line.
+    pub(super) fn of_line(args: &[impl AsRef<str>]) -> Settings {
+        match Settings::read(args.iter().map(|arg| arg.as_ref().to_owned()), []) {
+            Ok(Invocation::Serve(settings)) => *settings,
+            other => panic!("{other:?} is no server"),
+        }
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::gates::FeatureGates;
+    use crate::server::flags::Options;
 
     fn read(args: &[&str], environment: &[(&str, &str)]) -> Result<Settings, ExitError> {
         let args = args.iter().map(|arg| (*arg).to_owned());
@@ -471,7 +502,7 @@ mod tests {
     #[test]
     fn repeated_feature_gates_add_up() {
         let args = ["--feature-gates=InitialCorruptCheck=true", "--feature-gates", "AllBeta=false"];
-        let gates = FeatureGates::of(&read(&args, &[]).expect("ok")).expect("they exist");
+        let gates = Options::of(&read(&args, &[]).expect("ok")).expect("they exist").feature_gates;
         assert!(gates.on("InitialCorruptCheck") && !gates.on("FastLeaseKeepAlive"));
     }
 
@@ -514,7 +545,7 @@ mod tests {
         ];
         let settings = read(&args, &[("ETCD_CORRUPT_CHECK_TIME", "2s")]).expect("ok");
         assert_eq!(settings.text("corrupt-check-time"), "2s");
-        let gates = FeatureGates::of(&settings).expect("they exist");
+        let gates = Options::of(&settings).expect("they exist").feature_gates;
         assert!(gates.on("CompactHashCheck") && !gates.on("InitialCorruptCheck"));
         let invalid = read(&[], &[("ETCD_EXPERIMENTAL_MEMORY_MLOCK", "x")]).expect_err("invalid");
         assert_eq!(
