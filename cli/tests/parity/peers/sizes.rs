@@ -7,6 +7,7 @@ use keel_testing::calls::{ask, sized_put_request, status, txn_request};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::ours;
 use keel_testing::releases::RELEASES;
+use keel_testing::seeds;
 use keel_testing::server::Server;
 use keel_testing::tool::Tool;
 use keel_testing::wait::until;
@@ -21,16 +22,6 @@ use std::time::SystemTime;
 /// The largest request that etcd takes by default, less some room for its other fields.
 const REQUEST_BYTES: usize = 1_500_000;
 const TXN_OPS: usize = 128;
-
-/// `KEEL_SEEDS` asks for others.
-fn seeds(default: Range<u64>) -> Range<u64> {
-    let Ok(text) = std::env::var("KEEL_SEEDS") else { return default };
-    let number = |text: &str| text.parse::<u64>().expect("KEEL_SEEDS is N or FROM..TO");
-    match text.split_once("..") {
-        Some((from, to)) => number(from)..number(to),
-        None => number(&text)..number(&text) + 1,
-    }
-}
 
 fn random(seed: u64) -> Random {
     Random::new((seed + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15))

@@ -14,6 +14,7 @@ mod typist;
 
 use differences::Trial;
 use inputs::{DOWN, Input, SERVER};
+use keel_testing::seeds;
 use keel_testing::tool::{RunningTool, Tool};
 use keel_testing::wait::TIMEOUT;
 use recorder::Recorder;
@@ -78,7 +79,7 @@ fn rare_inputs() {
 fn judge(name: &str, generate: fn(&mut Typist) -> Input) {
     let mut verdicts: BTreeMap<&str, usize> = BTreeMap::new();
     let mut failed = Vec::new();
-    for seed in seeds() {
+    for seed in seeds(DEFAULT_SEEDS) {
         let trial = Trial::of(generate(&mut Typist::new(seed, name)));
         let verdict = match differences::explaining(&trial) {
             _ if trial.is_alike() && trial.etcd.calls.is_empty() => "alike, without a request",
@@ -94,17 +95,9 @@ fn judge(name: &str, generate: fn(&mut Typist) -> Input) {
     }
     println!("{name}: {verdicts:#?}");
     assert!(failed.is_empty(), "these seeds failed: {failed:?}");
-    let (sent, all) = (verdicts.get("alike, with requests").unwrap_or(&0), seeds().count());
+    let (sent, all) =
+        (verdicts.get("alike, with requests").unwrap_or(&0), seeds(DEFAULT_SEEDS).count());
     assert!(*sent >= all / 5, "too few inputs were accepted to show anything");
-}
-
-fn seeds() -> Range<u64> {
-    let Ok(text) = std::env::var("KEEL_SEEDS") else { return DEFAULT_SEEDS };
-    let number = |text: &str| text.parse::<u64>().expect("KEEL_SEEDS is N or FROM..TO");
-    match text.split_once("..") {
-        Some((from, to)) => number(from)..number(to),
-        None => number(&text)..number(&text) + 1,
-    }
 }
 
 /// What a tool has done with an input.
