@@ -28,6 +28,9 @@ pub(super) const LEADERLESS_CHECKS_MAX: u32 = 3;
 const LEADERLESS_CHECKS_GRACE: u32 = 2;
 /// That limit for streams that were redirected. They must not fail sooner than if they had stayed at any member.
 const LEADERLESS_CHECKS_REDIRECTED: u32 = LEADERLESS_CHECKS_MAX + 1;
+/// Consecutive checks that end streams although raft names a leader, as it does while only heartbeats get through. By
+/// then, a leader that no follower reaches has stepped down and been missed.
+const UNREACHABLE_CHECKS_MAX: u32 = 2 * LEADERLESS_CHECKS_MAX;
 
 /// The open streams that may have to end early.
 #[derive(Debug, Default)]
@@ -63,7 +66,11 @@ impl StreamRegistry {
                 (self.leaderless_checks + 1, self.checks_as_in_etcd + 1)
             }
         };
-        self.has_redirected &= check != LeaderCheck::Reached;
+        if check == LeaderCheck::Reached {
+            // At the next outage, all streams that are open now will have stayed.
+            self.has_redirected = false;
+            self.streams.iter_mut().for_each(|stream| stream.may_be_redirected = false);
+        }
     }
 }
 
@@ -242,10 +249,11 @@ impl OpenStreams {
         inner.count(check);
         inner.streams.retain(|stream| !stream.end.is_closed());
         let checks = inner.checks_as_in_etcd;
+        let is_long = inner.leaderless_checks >= UNREACHABLE_CHECKS_MAX;
         let are_peers_back = inner.has_redirected && check == LeaderCheck::Missing;
         let ended = inner.streams.extract_if(.., |stream| {
             let spare = u32::from(are_peers_back || stream.may_be_redirected);
-            stream.client.wants_leader && checks >= LEADERLESS_CHECKS_MAX + spare
+            stream.client.wants_leader && (is_long || checks >= LEADERLESS_CHECKS_MAX + spare)
         });
         ended.for_each(|stream| stream.end(Refusal::NoLeader));
     }
@@ -429,19 +437,22 @@ mod tests {
     #[test]
     fn a_stream_that_has_stayed_ends_when_it_would_on_etcd_unless_the_peers_are_back() {
         for (checks, ends_at) in [
-            ([MissingHere, MissingHere, MissingHere, MissingHere], Some(2)),
-            ([Unreachable, MissingHere, MissingHere, MissingHere], Some(3)),
-            ([Unreachable, MissingHere, MissingHere, Reached], None),
-            ([MissingHere, MissingHere, Missing, Reached], None),
-            ([MissingHere, MissingHere, Missing, Missing], Some(3)),
-            ([Unreachable, Unreachable, Unreachable, Unreachable], None),
+            (&[MissingHere; 3][..], Some(2)),
+            (&[Unreachable, MissingHere, MissingHere, MissingHere], Some(3)),
+            (&[Unreachable, MissingHere, MissingHere, Reached], None),
+            (&[MissingHere, MissingHere, Missing, Reached], None),
+            (&[MissingHere, MissingHere, Missing, Missing], Some(3)),
+            (&[Unreachable; 6], Some(5)),
         ] {
             for client in
                 [StreamClient { has_token: true, resumes: true, ..WANTS_LEADER }, WANTS_LEADER]
             {
                 let streams = OpenStreams::default();
-                let mut stream = streams.register_keep_alives(client);
+                // It has arrived at the end of an earlier outage.
                 evict(&streams, 0, Resuming, false);
+                let mut stream = streams.register_keep_alives(client);
+                streams.record_leader_check(Reached);
+                evict(&streams, 10, Resuming, false);
                 let ended = checks.iter().position(|check| {
                     streams.record_leader_check(*check);
                     ends(&mut stream).is_some()
