@@ -40,9 +40,15 @@ spec:
           workingDir: /
           command: [/usr/local/bin/etcd, check-flags]
           args: {{- include "keel.flags" . | nindent 12 }}
-          {{- $variables := list (dict "name" "MY_POD_NAME" "value" (print $name "-0")) }}
+          {{- /* A flag may need another. So the Job gets none of the extra variables if it cannot get all that are flags. */}}
+          {{- $extra := list }}
+          {{- $isPartial := or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret }}
           {{- range include "keel.extra" (list . "extraEnvVars") | fromYamlArray | list "name" | include "keel.overridden" | fromYamlArray }}
-          {{- if and .value (not (contains "$(" .value)) }}{{ $variables = append $variables . }}{{ end }}
+          {{- if or .valueFrom (.value | default "" | replace "$(MY_POD_NAME)" "" | contains "$(") }}
+          {{- $isPartial = or $isPartial (hasPrefix "ETCD_" .name) }}
+          {{- else if .value }}{{ $extra = append $extra . }}{{ end }}
           {{- end }}
+          {{- $variables := list (dict "name" "MY_POD_NAME" "value" (print $name "-0")) }}
+          {{- if not $isPartial }}{{ $variables = concat $variables $extra }}{{ end }}
           env: {{- include "keel.overridden" (list "name" $variables) | nindent 12 }}
 {{- end }}

@@ -168,11 +168,19 @@ fn the_preflight_needs_no_secret_and_names_a_bad_value() {
     let helm = Helm::find();
     let text = |value: &Value| value.as_str().expect("text").replace("$(MY_POD_NAME)", "etcd-0");
     let list = |value: &Value| value.as_sequence().expect("a list").clone();
-    for (quota, is_valid) in [("4096", true), ("much", false)] {
+    let long_beat = "{name: ETCD_HEARTBEAT_INTERVAL, value: '500'}";
+    let hidden_timeout =
+        "{name: ETCD_ELECTION_TIMEOUT, valueFrom: {secretKeyRef: {name: a, key: b}}}";
+    for (variables, complaint) in [
+        ("{name: ETCD_QUOTA_BACKEND_BYTES, value: '4096'}", None),
+        ("{name: ETCD_QUOTA_BACKEND_BYTES, value: much}", Some("much")),
+        (long_beat, Some("heartbeat-interval")),
+        (&format!("{long_beat}, {hidden_timeout}"), None),
+    ] {
         let values = format!(
             "auth: {{rbac: {{create: true}}, peer: {{secureTransport: true}}}}\n\
              startFromSnapshot: {{enabled: true, existingClaim: a, snapshotFilename: b}}\n\
-             extraEnvVars: [{{name: ETCD_QUOTA_BACKEND_BYTES, value: '{quota}'}}]"
+             extraEnvVars: [{variables}]"
         );
         let job = object(&helm, &values, "Job");
         let container = &job["spec"]["template"]["spec"]["containers"][0];
@@ -184,7 +192,7 @@ fn the_preflight_needs_no_secret_and_names_a_bad_value() {
             .output()
             .expect("the program can be started");
         let error = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.success(), is_valid, "{error}");
-        assert_eq!(error.contains(quota), !is_valid, "{error}");
+        assert_eq!(output.status.success(), complaint.is_none(), "{error}");
+        assert!(complaint.is_none_or(|it| error.contains(it)), "{error}");
     }
 }
