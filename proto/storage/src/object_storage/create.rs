@@ -9,6 +9,9 @@ use object_store::{Error, ObjectStore, PutMode, PutPayload, Result};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+/// A single conflict or failure must not lead to a request that could overwrite.
+const CONDITIONAL_ATTEMPTS: usize = 2;
+
 /// Creates the objects of one store.
 #[derive(Debug)]
 pub(crate) struct ObjectCreator {
@@ -37,9 +40,7 @@ impl ObjectCreator {
         if self.refusals.take_pause() {
             return self.overwrite(path, payload).await;
         }
-        // A single conflict or failure must not lead to a request that could overwrite.
-        let attempts = if self.refusals.is_empty() { 2 } else { 1 };
-        for _ in 0..attempts {
+        for _ in 0..CONDITIONAL_ATTEMPTS {
             let Err(error) = self.put(path, payload, PutMode::Create).await else {
                 self.refusals.clear();
                 return Ok(true);

@@ -31,10 +31,6 @@ impl Refusals {
         is_paused
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.lock().in_a_row == 0
-    }
-
     /// The store has taken a plain request after it had refused the other.
     pub(super) fn add(&self) {
         let mut counts = self.lock();
