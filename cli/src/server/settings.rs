@@ -6,7 +6,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 use keel_server::config::StartupLine;
 use keel_tools::exit::ExitError;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 /// The subcommand that checks a server's health. etcd has none: its images have a shell for that.
@@ -20,8 +20,8 @@ const CONFIG_FILE_VARIABLE: &str = "ETCD_CONFIG_FILE";
 pub struct Settings {
     values: BTreeMap<&'static str, String>,
     set: BTreeMap<&'static str, SettingSource>,
-    /// Flags that the command line names without a text, and that keep their default.
-    emptied: BTreeSet<&'static str>,
+    /// Flags that are named without a text, and that keep their default.
+    emptied: BTreeMap<&'static str, SettingSource>,
     /// Path of the configuration file, if there is one.
     file: Option<String>,
     /// Keys of that file, or else variables with etcd's prefix, that belong to no flag.
@@ -83,7 +83,7 @@ impl Settings {
                 .map(|flag| (flag.name, flag.default.to_owned()))
                 .collect(),
             set: BTreeMap::new(),
-            emptied: BTreeSet::new(),
+            emptied: BTreeMap::new(),
             file: None,
             unknown: Vec::new(),
             experimental: Vec::new(),
@@ -153,9 +153,7 @@ impl Settings {
     ) -> Result<(), ExitError> {
         if flag.kind == Kind::Text && text.is_empty() && flag.name != flag!("initial-cluster-token")
         {
-            if source == SettingSource::Line {
-                self.emptied.insert(flag.name);
-            }
+            self.emptied.insert(flag.name, source);
             return Ok(());
         }
         self.set.insert(flag.name, source);
@@ -312,7 +310,15 @@ impl Settings {
 
     /// Whether a flag was set, or asks for its default with an empty text on the command line.
     pub(super) fn is_decided(&self, name: &str) -> bool {
-        self.is_set(name) || self.emptied.contains(name)
+        self.is_set(name) || self.emptied.get(name) == Some(&SettingSource::Line)
+    }
+
+    /// Whether a list is given, but names nobody. An empty variable is not given, as in etcd.
+    pub(super) fn is_empty_list(&self, name: &str) -> bool {
+        match self.is_set(name) {
+            true => self.text(name).split(',').all(str::is_empty),
+            false => self.emptied.get(name).is_some_and(|it| *it != SettingSource::Environment),
+        }
     }
 
     /// A flag's value.
