@@ -67,7 +67,10 @@ pub(super) fn command(entry: &RawEntry) -> Option<&Bytes> {
 impl RunMark {
     /// The mark of an entry.
     pub(super) fn of(entry: &RawEntry) -> RunMark {
-        RunMark { index: entry.index, crc: checksum(0, &[&entry.bytes]) }
+        // etcd passes a void login on, so members may hold different forms of it.
+        let whole = crate::rollback::before_voiding(entry);
+        let bytes = &whole.as_ref().unwrap_or(entry).bytes;
+        RunMark { index: entry.index, crc: checksum(0, &[bytes]) }
     }
 }
 
