@@ -101,9 +101,11 @@ pub struct Rollback {
     overhead: PageOverhead,
     /// Zero means none.
     quota: u64,
-    /// What a replay adds to the newest database that was begun, and what it added when that took its place.
+    /// What a replay adds to the newest database that was begun.
     growth: ReplayGrowth,
-    growth_in_renewal: u64,
+    /// What was added during the last renewal that the quota demanded. Any other may have met a quiet time.
+    growth_in_renewal: Option<u64>,
+    is_renewal_for_quota: bool,
     /// The state for the next database, while its leases are being copied.
     copy: Option<Steps<Arc<Checkpoint>>>,
     /// Whether this process has written the database. Of any other it knows neither the age nor what the log adds.
@@ -151,7 +153,8 @@ impl Rollback {
             events: VecDeque::new(),
             overhead: PageOverhead::UNKNOWN,
             quota: 0,
-            growth_in_renewal: 0,
+            growth_in_renewal: None,
+            is_renewal_for_quota: false,
             copy: None,
             is_database_own: false,
             next_bytes: 0,
@@ -437,7 +440,8 @@ impl Rollback {
         self.planner.options.log_bytes_max = log_room.min(RollbackOptions::default().log_bytes_max);
         let allowed = growth_max(self.quota, self.database_bytes, self.growth_in_renewal);
         let lengths = (self.database_bytes, self.next_bytes);
-        if endangers_quota(self.quota, lengths, self.growth.bytes(), allowed) {
+        let is_for_quota = endangers_quota(self.quota, lengths, self.growth.bytes(), allowed);
+        if is_for_quota {
             self.planner.demand_database();
         }
         if !self.planner.wants_database(view) {
@@ -445,6 +449,7 @@ impl Rollback {
         }
         match budget.admit(SpacePriority::Rollback, Demand::state(self.next_bytes)) {
             Ok(()) => {
+                self.is_renewal_for_quota = is_for_quota;
                 self.growth.restart();
                 self.copy = Some(node.checkpoint_in_steps());
             }
@@ -570,7 +575,9 @@ impl Rollback {
             JobKind::Open | JobKind::WriteDatabase { .. } => self.end_step(),
             JobKind::UseDatabase => {
                 self.end_step();
-                self.growth_in_renewal = self.growth.written_bytes();
+                if core::mem::take(&mut self.is_renewal_for_quota) {
+                    self.growth_in_renewal = Some(self.growth.written_bytes());
+                }
                 self.stored_cluster = Arc::clone(&self.planner.end.cluster);
                 (self.stale_since, self.is_postponed) = (self.next_stale_since, false);
                 if core::mem::replace(&mut self.phase, Active) == Resuming {

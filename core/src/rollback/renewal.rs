@@ -56,10 +56,10 @@ pub(super) fn age_max(old_bytes: u64, next_bytes: u64) -> Duration {
 }
 
 /// By how much a replay may grow the old database before the next one begins. It stays in place until that is
-/// written, and `meanwhile` is what was added during the last renewal.
-pub(super) fn growth_max(quota: u64, old_bytes: u64, meanwhile: u64) -> u64 {
+/// written, and `meanwhile` is what was added during the last renewal, if that is known.
+pub(super) fn growth_max(quota: u64, old_bytes: u64, meanwhile: Option<u64>) -> u64 {
     let room = quota.saturating_sub(old_bytes);
-    let allowed = (room - room / SPARE_FRACTION).saturating_sub(2 * meanwhile);
+    let allowed = meanwhile.map_or(0, |it| (room - room / SPARE_FRACTION).saturating_sub(2 * it));
     allowed.max(room / ROOM_FRACTION_MIN).max(quota / GROWTH_FRACTION_MIN)
 }
 
@@ -95,6 +95,11 @@ mod tests {
     }
 
     #[test]
+    fn two_thirds_of_the_room_are_spare_until_the_pace_of_writes_is_known() {
+        assert_eq!(growth_max(1000 * MB, 700 * MB, None), 100 * MB);
+    }
+
+    #[test]
     fn a_replay_may_add_most_of_the_room_under_the_quota() {
         for (case, old, next, added, meanwhile, is_due) in [
             ("much room", 200, 200, 699, 0, false),
@@ -106,7 +111,7 @@ mod tests {
             ("no database fits", 1100, 1100, 500, 0, false),
             ("one fits after a compaction", 1100, 900, 0, 0, true),
         ] {
-            let allowed = growth_max(1000 * MB, old * MB, meanwhile * MB);
+            let allowed = growth_max(1000 * MB, old * MB, Some(meanwhile * MB));
             let found = endangers_quota(1000 * MB, (old * MB, next * MB), added * MB, allowed);
             assert_eq!(found, is_due, "{case}");
         }
