@@ -85,6 +85,32 @@ fn etcd_starts_first_and_then_keel_migrates() {
 }
 
 #[test]
+fn each_release_starts_on_a_snapshot_of_the_newest_as_with_etcds_tool() {
+    with_each_release(async |peers, release| {
+        let dir = temp_dir();
+        let saved = save(&ours(), dir.path()).await;
+        // etcd 3.6 refuses the database of 3.7, whichever tool has restored it.
+        if release != "3.6" {
+            let member = Server::launch(restored(&peers.etcd, dir.path(), "member", false)).await;
+            assert_eq!(hash(member.endpoint()).await, saved, "{release}");
+        }
+    });
+}
+
+#[test]
+fn a_start_without_the_wal_dir_of_the_restore_is_no_case_for_a_repair() {
+    with_peers(async |_| {
+        let dir = temp_dir();
+        save(&ours(), dir.path()).await;
+        let mut launch = restored(&ours(), dir.path(), "member", true);
+        launch.extra.retain(|flag| !flag.starts_with("--wal-dir"));
+        let refusal = Server::spawn(launch).refusal().await;
+        assert_contains(&refusal, "is --wal-dir right?");
+        assert!(!refusal.contains("--self-repair"), "{refusal}");
+    });
+}
+
+#[test]
 fn keel_starts_first_and_keeps_etcd_out_unless_rollback_is_asked_for() {
     with_peers(async |peers| {
         let dir = temp_dir();

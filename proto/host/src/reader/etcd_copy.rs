@@ -260,6 +260,13 @@ impl EtcdCopy {
 
     /// The error that names all damage in these files, and `more`.
     pub(super) fn refusal(&self, more: Option<&str>) -> Failure {
-        Failure::repairable(self.damage().chain(more).collect::<Vec<_>>().join("; "))
+        let text = self.damage().chain(more).collect::<Vec<_>>().join("; ");
+        let is_marked =
+            self.database.as_ref().is_some_and(|it| it.transaction == RESTORED_TRANSACTION);
+        // The start lacks the `--wal-dir` of the restore. A repair would replace what was just restored.
+        match is_marked && self.last_log_file().is_none() {
+            true => Failure::new(text),
+            false => Failure::repairable(text),
+        }
     }
 }

@@ -7,9 +7,11 @@
 use super::bbolt::{Contents, Db, Export, export};
 use super::wal::{WalTail, snap_file};
 use bytes::Bytes;
+use keel_core::members::Cluster;
 use keel_core::rollback::{EtcdFile, EtcdRecord};
 use keel_core::state::Checkpoint;
 use keel_core::{HardState, Index, NodeId, Term};
+use std::sync::Arc;
 
 /// The mark. An etcd that commits ten times a second, and is never defragmented, passes this number after five years.
 pub const RESTORED_TRANSACTION: u64 = 0x6b65_656d;
@@ -35,10 +37,13 @@ impl RestoredFiles {
             EtcdRecord::State(hard),
         ];
         let log = WalTail::default().begin_file((state.cluster.id, member), records);
+        // etcd 3.5 reads the cluster's version there and refuses a later one, so etcd's restore names none.
+        let cluster = Arc::new(Cluster { version: String::new(), ..(*state.cluster).clone() });
+        let (_, snap) = snap_file(&Checkpoint { cluster, ..state.clone() });
         RestoredFiles {
             database: export(Contents::of(state)).at_transaction(RESTORED_TRANSACTION),
             others: [
-                (EtcdFile::Snap { term, index }, snap_file(state).1),
+                (EtcdFile::Snap { term, index }, snap),
                 (EtcdFile::Log { sequence: 0, index: Index(0) }, log),
             ],
         }
