@@ -186,7 +186,8 @@ async fn plain_requests_serve_whatever_the_refusal() {
             assert_eq!(archive.delete(names).await, Ok(()), "{response:?}");
         }
         assert!(archive.contents().is_empty(), "{response:?}");
-        assert!(archive.count(Create) <= 4 && archive.count(DeleteMany) == 2, "{response:?}");
+        // Two objects get two attempts each, and one response asks for another with a checksum.
+        assert!(archive.count(Create) <= 5 && archive.count(DeleteMany) == 2, "{response:?}");
     }
 }
 
