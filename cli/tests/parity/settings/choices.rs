@@ -87,7 +87,9 @@ pub(crate) fn spelled_number(random: &mut Random, number: i128, fractions: u64) 
     let number = number.unsigned_abs();
     let digits = match (random.happens(fractions), random.below(12)) {
         (true, 0..3) => format!("{number}.0"),
-        (true, 3..6) => format!("{number:e}").replace('e', *random.pick(&["e", "E", "e+", "e+0"])),
+        (true, 3..6) => {
+            format!("{number:e}").replace('e', &one_of(random, &["e", "E", "e+", "e+0"]))
+        }
         (true, 6..8) => format!("{}.", grouped(number)),
         (true, 8) => format!("{number}0e-1"),
         (true, 9) => format!("{number}.5"),

@@ -73,7 +73,7 @@ pub(crate) fn file(random: &mut Random, settings: &[Setting]) -> File {
         unknown.clear();
     }
     if random.happens(250) {
-        text = text.replace('\n', *random.pick(&["\r\n", "\r\n", "\r\n", "\r", "\u{85}"]));
+        text = text.replace('\n', random.pick::<&str>(&["\r\n", "\r\n", "\r\n", "\r", "\u{85}"]));
     }
     let others = [Encoding::Utf8WithMark, Encoding::Utf16Le, Encoding::Utf16Be];
     let encoding = if random.happens(150) { *random.pick(&others) } else { Encoding::Utf8 };
@@ -82,7 +82,7 @@ pub(crate) fn file(random: &mut Random, settings: &[Setting]) -> File {
 
 /// Mostly nothing, or else one of some texts.
 fn rarely(random: &mut Random, texts: &[&'static str]) -> &'static str {
-    if random.happens(150) { *random.pick(texts) } else { "" }
+    if random.happens(150) { random.pick::<&str>(texts) } else { "" }
 }
 
 /// Replaces a blank or a sign, as happens to what is copied from a web page.

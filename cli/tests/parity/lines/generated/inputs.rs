@@ -206,7 +206,7 @@ pub(super) fn variables(typist: &mut Typist) -> Input {
 
 /// `txn`, with comparisons and two lists of requests.
 pub(super) fn transaction(typist: &mut Typist) -> Input {
-    let mut words = after_endpoints(*typist.random.pick(&["txn", "txn", "txn -i"]));
+    let mut words = after_endpoints(typist.random.pick::<&str>(&["txn", "txn", "txn -i"]));
     let mut lines = Vec::new();
     if typist.one_in(8) {
         words.push(b"--user=root".to_vec());
@@ -252,7 +252,8 @@ fn request(typist: &mut Typist) -> Word {
 
 /// `watch -i`, with a few lines.
 pub(super) fn interactive_watch(typist: &mut Typist) -> Input {
-    let words = after_endpoints(*typist.random.pick(&["watch -i", "watch --interactive --rev=3"]));
+    let words =
+        after_endpoints(typist.random.pick::<&str>(&["watch -i", "watch --interactive --rev=3"]));
     let variables = if typist.one_in(6) { watch_variables(typist) } else { Vec::new() };
     let has_key = variables.first().is_some_and(|(_, key)| !key.is_empty());
     let mut lines = Vec::new();
