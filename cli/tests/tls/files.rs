@@ -100,6 +100,8 @@ fn what_does_not_fit_together_is_refused_in_etcds_words() {
     let dir = temp_dir();
     let authority = Authority::new(dir.path(), "authority");
     let ([cert, key], [_, other]) = (&authority.sign("server", 1), &authority.sign("other", 2));
+    let (peer_cert, peer_key) =
+        (format!("--peer-cert-file={cert}"), format!("--peer-key-file={key}"));
     let (cert, key) = (format!("--cert-file={cert}"), format!("--key-file={key}"));
     let (other, nowhere) = (format!("--key-file={other}"), "--key-file=/nowhere/key");
     let secure = "--listen-client-urls=https://127.0.0.1:1";
@@ -123,7 +125,13 @@ fn what_does_not_fit_together_is_refused_in_etcds_words() {
         (&["--tls-min-version=TLS1.1"], "unexpected TLS version \"TLS1.1\""),
         (&["--cipher-suites=x"], "unexpected TLS cipher suite \"x\""),
         (
-            &["--peer-cert-allowed-cn=a", "--peer-cert-allowed-hostname=b,c"],
+            &[
+                "--listen-peer-urls=https://127.0.0.1:1",
+                &peer_cert,
+                &peer_key,
+                "--peer-cert-allowed-cn=a",
+                "--peer-cert-allowed-hostname=b,c",
+            ],
             "AllowedCNs and AllowedHostnames are mutually exclusive (cns=[\"a\"], ",
         ),
     ];
