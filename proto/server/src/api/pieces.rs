@@ -30,7 +30,7 @@ use tonic::body::Body;
 use tonic::{Request, Status};
 
 /// The size of a piece, and of the largest response that is encoded at once.
-pub(super) const PIECE_BYTES: usize = 32 * 1024;
+pub(super) const PIECE_BYTES: usize = crate::admission::PIECE_BYTES;
 
 /// The size of a piece while its connection is short of memory. Each response that is not read keeps one.
 const SMALL_PIECE_BYTES: usize = 4 * 1024;
@@ -325,12 +325,11 @@ impl Pieces {
     /// The next piece, which is not empty; `None` after the last one.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         while !self.encoding.parts.is_empty() {
-            self.account.await_output_room(self.kind).await;
+            self.account.take_output_piece(self.kind).await;
             let has_room = self.account.has_room_to_keep(PIECE_BYTES);
             let piece =
                 self.encoding.next_piece(if has_room { PIECE_BYTES } else { SMALL_PIECE_BYTES })?;
-            // A short one may have passed over many keys.
-            self.account.count_output(self.kind, piece.len().max(PIECE_BYTES));
+            self.account.count_output_piece(self.kind, piece.len());
             if !piece.is_empty() {
                 return Ok(Some(piece));
             }

@@ -48,8 +48,8 @@ use prometheus::IntCounterVec;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use supervisor::Shortage;
-pub use turns::OutputKind;
 use turns::Turns;
+pub use turns::{OutputKind, PIECE_BYTES};
 use views::KeptViews;
 
 /// What the clients of a member share; clones share it. The default one limits nothing.

@@ -2,8 +2,8 @@
 //! other tasks. So a small request or a heartbeat waits for one turn, however many large reads there are.
 //!
 //! A turn is not held and not returned: a call that is not polled, because its client does not read, delays
-//! nobody. For the same reason large responses share a budget of bytes, which each turn refills. With one each, all
-//! that had waited for their clients could send at once.
+//! nobody. For the same reason large responses share a budget of bytes, which each look refills. With one each, all
+//! that had waited for their clients could send at once. As many waiting responses go on as that budget has pieces.
 
 use super::waiters::Waiters;
 use super::{Account, Grant, Outcome, Resource, Stage};
@@ -18,6 +18,10 @@ use tonic::Status;
 /// The steps of the core in one turn: about a millisecond.
 const STEPS_PER_TURN: usize = 4;
 
+/// The size of a piece of a large response. A shorter one counts as much, since it may have passed over many keys.
+#[doc(hidden)]
+pub const PIECE_BYTES: usize = 32 * 1024;
+
 /// What a large response is made of. Each kind has a budget, so that watches keep pace beside any number of lists.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
@@ -27,14 +31,35 @@ pub enum OutputKind {
     Live,
 }
 
-impl OutputKind {
-    /// The bytes between two looks, which take about a millisecond with TLS. With fewer, a list crawls beside many
-    /// writers. Live events are only copied, and a stream needs its whole window between two batches of writes.
-    fn budget(self) -> usize {
-        match self {
+/// What the large responses of one kind may send between two looks.
+#[derive(Debug)]
+struct OutputBudget {
+    bytes: usize,
+    /// The bytes since the last look.
+    spent: AtomicUsize,
+    waiters: Waiters<(), ()>,
+}
+
+impl OutputBudget {
+    /// Its bytes take about a millisecond with TLS. With fewer, a list crawls beside many writers. Live events are
+    /// only copied, and a stream needs its whole window between two batches of writes.
+    fn of(kind: OutputKind) -> OutputBudget {
+        let bytes = match kind {
             OutputKind::Stored => 512 * 1024,
             OutputKind::Live => 1024 * 1024,
-        }
+        };
+        OutputBudget { bytes, spent: AtomicUsize::new(0), waiters: Waiters::default() }
+    }
+
+    fn take_piece(&self) -> Option<()> {
+        let take = |spent| (spent < self.bytes).then_some(spent + PIECE_BYTES);
+        self.spent.fetch_update(Relaxed, Relaxed, take).ok().map(drop)
+    }
+
+    /// Those who wait get the new bytes first, or the others could take all of them each time.
+    fn refill(&self) {
+        self.spent.store(0, Relaxed);
+        while self.waiters.grant_first(|()| self.take_piece()) {}
     }
 }
 
@@ -44,8 +69,8 @@ pub(super) struct Turns {
     waiters: Arc<Waiters<(), ()>>,
     /// Tells the shard's task that somebody waits.
     bell: mpsc::Sender<()>,
-    /// The bytes of each kind since the look after the last turn.
-    output: Arc<[AtomicUsize; 2]>,
+    /// By [`OutputKind`].
+    output: Arc<[OutputBudget; 2]>,
 }
 
 impl Turns {
@@ -58,13 +83,16 @@ impl Turns {
 
     fn with_task() -> (Turns, impl Future<Output = ()>) {
         let (bell, mut rung) = mpsc::channel(1);
-        let turns = Turns { waiters: Arc::default(), bell, output: Arc::default() };
+        let output = Arc::new([OutputKind::Stored, OutputKind::Live].map(OutputBudget::of));
+        let turns = Turns { waiters: Arc::default(), bell, output };
         let (waiters, output) = (Arc::clone(&turns.waiters), Arc::clone(&turns.output));
         let task = async move {
             while rung.recv().await.is_some() {
-                while waiters.grant_first(|()| Some(())) {
+                while waiters.grant_first(|()| Some(()))
+                    || output.iter().any(|budget| budget.waiters.has_any())
+                {
                     yield_to_sockets().await;
-                    output.iter().for_each(|bytes| bytes.store(0, Relaxed));
+                    output.iter().for_each(OutputBudget::refill);
                 }
             }
         };
@@ -75,9 +103,31 @@ impl Turns {
 impl Account {
     /// Waits for a turn.
     pub async fn turn(&self) {
-        let Some(turns) = self.turns() else {
-            return yield_now().await;
-        };
+        match self.turns() {
+            Some(turns) => self.wait_among(&turns.waiters, turns).await,
+            None => yield_now().await,
+        }
+    }
+
+    /// Waits until the shard may encode another piece of a large response, and counts it.
+    #[doc(hidden)]
+    pub async fn take_output_piece(&self, kind: OutputKind) {
+        let Some(turns) = self.turns() else { return };
+        let budget = &turns.output[kind as usize];
+        if budget.take_piece().is_none() {
+            self.wait_among(&budget.waiters, turns).await;
+        }
+    }
+
+    /// Counts the bytes by which that piece has turned out longer than [`PIECE_BYTES`].
+    #[doc(hidden)]
+    pub fn count_output_piece(&self, kind: OutputKind, len: usize) {
+        if let Some(turns) = self.turns() {
+            turns.output[kind as usize].spent.fetch_add(len.saturating_sub(PIECE_BYTES), Relaxed);
+        }
+    }
+
+    async fn wait_among(&self, waiters: &Waiters<(), ()>, turns: &Turns) {
         let entered = |has_others| {
             if has_others {
                 self.count_held_back(Resource::Time, Outcome::Waited);
@@ -85,27 +135,7 @@ impl Account {
             // If the bell is full, it rings already.
             let _ = turns.bell.try_send(());
         };
-        turns.waiters.wait((self.flow(), 1), (), entered).await;
-    }
-
-    /// Waits until the shard may encode another piece of a large response.
-    #[doc(hidden)]
-    pub async fn await_output_room(&self, kind: OutputKind) {
-        // A turn is always worth one piece, or others could take the whole budget each time.
-        if self
-            .turns()
-            .is_some_and(|turns| turns.output[kind as usize].load(Relaxed) >= kind.budget())
-        {
-            self.turn().await;
-        }
-    }
-
-    /// Counts such a piece.
-    #[doc(hidden)]
-    pub fn count_output(&self, kind: OutputKind, bytes: usize) {
-        if let Some(turns) = self.turns() {
-            turns.output[kind as usize].fetch_add(bytes, Relaxed);
-        }
+        waiters.wait((self.flow(), 1), (), entered).await;
     }
 
     fn turns(&self) -> Option<&Turns> {
@@ -164,7 +194,26 @@ mod tests {
     use keel_host::fixed::now;
     use std::cell::Cell;
 
-    const PIECE: usize = 32 * 1024;
+    #[test]
+    fn short_responses_use_the_whole_budget_of_each_look() {
+        let (turns, task) = Turns::with_task();
+        let admission = Admission { turns: Some(turns), ..Admission::new(1 << 30, None) };
+        let respond = async |nth| {
+            let account = admission.open(&format!("watcher:{nth}"));
+            for _piece in 0..2 {
+                account.take_output_piece(OutputKind::Live).await;
+            }
+        };
+        let mut responses: Vec<_> = (0..500).map(|nth| Box::pin(respond(nth))).collect();
+        let (mut task, mut looks) = (Box::pin(task), 0);
+        while !responses.is_empty() {
+            responses.retain_mut(|response| now(response).is_none());
+            assert!(now(&mut task).is_none());
+            looks += 1;
+        }
+        // 1,000 pieces are 32 budgets. Each time the task begins anew, it looks before it refills.
+        assert!((32..=36).contains(&looks), "{looks} looks");
+    }
 
     #[test]
     fn responses_share_one_budget_between_two_looks_and_none_starves() {
@@ -175,9 +224,8 @@ mod tests {
             let respond = async |sent: &Cell<usize>| {
                 let account = admission.open("client:1");
                 loop {
-                    account.await_output_room(OutputKind::Stored).await;
-                    account.count_output(OutputKind::Stored, PIECE);
-                    sent.update(|bytes| bytes + PIECE);
+                    account.take_output_piece(OutputKind::Stored).await;
+                    sent.update(|bytes| bytes + PIECE_BYTES);
                     yield_now().await;
                 }
             };
@@ -191,12 +239,13 @@ mod tests {
                     (0..rng.below(20)).for_each(|_| assert!(now(&mut *response).is_none()));
                 }
                 assert!(
-                    total() - before <= OutputKind::Stored.budget() + 4 * PIECE,
+                    total() - before
+                        <= OutputBudget::of(OutputKind::Stored).bytes + 4 * PIECE_BYTES,
                     "{count} responses send {}",
                     total() - before
                 );
                 assert!(
-                    now(admission.open("watcher:1").await_output_room(OutputKind::Live)).is_some()
+                    now(admission.open("watcher:1").take_output_piece(OutputKind::Live)).is_some()
                 );
                 assert!(now(&mut task).is_none());
             }
