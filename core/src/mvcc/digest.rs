@@ -14,6 +14,9 @@ use alloc::vec::Vec;
 /// The most bytes in a span of several versions. Smaller spans would take more memory and save no read.
 const SPAN_BYTES_MAX: usize = PAGE;
 
+/// The bytes that a hasher gathers for one update of its checksum. They stay in the CPU's first cache.
+const GATHERED_BYTES_MAX: usize = 2 * PAGE;
+
 /// The CRC-32C of some versions of one chunk, and their size in etcd's encoding.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PartialHash {
@@ -38,12 +41,18 @@ impl PartialHash {
 #[derive(Clone)]
 pub(super) struct VersionHasher {
     crc: Crc32c,
+    /// The bytes that `crc` still lacks. It takes several times as long for short pieces as copying them does.
+    gathered: Vec<u8>,
     len: u64,
 }
 
 impl VersionHasher {
     pub(super) fn new() -> VersionHasher {
-        VersionHasher { crc: Crc32c::new(), len: 0 }
+        VersionHasher {
+            crc: Crc32c::new(),
+            gathered: Vec::with_capacity(GATHERED_BYTES_MAX),
+            len: 0,
+        }
     }
 
     /// The beginning of a whole hash: the name of etcd's bucket.
@@ -64,12 +73,21 @@ impl VersionHasher {
     }
 
     pub(super) fn update(&mut self, bytes: &[u8]) {
-        self.crc.update(bytes);
         self.len += bytes.len() as u64;
+        if self.gathered.len() + bytes.len() > GATHERED_BYTES_MAX {
+            self.crc.update(&self.gathered);
+            self.gathered.clear();
+        }
+        match bytes.len() {
+            ..=GATHERED_BYTES_MAX => self.gathered.extend_from_slice(bytes),
+            _ => self.crc.update(bytes),
+        }
     }
 
     pub(super) fn crc(&self) -> u32 {
-        self.crc.value()
+        let mut crc = self.crc.clone();
+        crc.update(&self.gathered);
+        crc.value()
     }
 
     /// The result for versions of one chunk; `None` if they are larger than an intact one can be.

@@ -71,7 +71,7 @@ impl Hasher {
         let finished = view.unfinished_compaction().map_or(compacted, |it| it.previous);
         Hasher {
             position: if marking { view.state().history.position_of(finished) } else { 0 },
-            cursor: VerifyingCursor::at(0),
+            cursor: VerifyingCursor::default(),
             has_met_damage: false,
             view,
             revision,
@@ -84,35 +84,37 @@ impl Hasher {
         }
     }
 
-    /// Processes up to `max` records, fewer if their values are large. Returns `true` when the hash
-    /// is complete, or at a [damaged chunk](KvView::damage), after which it must not be used.
+    /// Processes about `max` records, fewer if their values are large, but at least a chunk. Returns `true` when the
+    /// hash is complete, or at a [damaged chunk](KvView::damage), after which it must not be used.
     pub fn step(&mut self, max: usize) -> bool {
         let mut visits = 0;
         while visits < max {
-            let history = &self.view.state().history;
-            let last = if self.marking { self.current_at } else { self.revision };
-            visits += 1;
-            let next = match self.marking {
-                true => Ok(history.scan(self.position).next()),
-                false => self.cursor.next(history),
-            };
-            let Ok(next) = next else {
-                self.has_met_damage = true;
+            let visited = if self.marking { self.mark_next() } else { self.hash_next_chunk() };
+            if self.has_met_damage || visited.is_none() && self.end_pass() {
                 return true;
-            };
-            let Some(found) = next.filter(|it| it.link.main <= last) else {
-                if self.end_pass() {
-                    return true;
-                }
-                continue;
-            };
-            self.position = found.position + 1;
-            if self.marking {
-                if let Some(prev) = found.prev() {
-                    self.superseded.insert(prev);
-                }
-                continue;
             }
+            visits += visited.unwrap_or(1);
+        }
+        false
+    }
+
+    /// Continues the first pass. Returns the number of visited records, or `None` at its end.
+    fn mark_next(&mut self) -> Option<usize> {
+        let next = self.view.state().history.scan(self.position).next();
+        let found = next.filter(|it| it.link.main <= self.current_at)?;
+        self.position = found.position + 1;
+        if let Some(prev) = found.prev() {
+            self.superseded.insert(prev);
+        }
+        Some(1)
+    }
+
+    /// Continues the second pass. Returns the work in visited records, or `None` at its end.
+    fn hash_next_chunk(&mut self) -> Option<usize> {
+        let versions = self.cursor.next(&self.view.state().history);
+        let versions = versions.inspect_err(|_| self.has_met_damage = true).ok()?;
+        let mut visits = 0;
+        for found in versions.iter().take_while(|it| it.link.main <= self.revision) {
             let is_current = !found.link.tombstone && !self.superseded.contains(found.position);
             self.may_repeat &= !is_current;
             if is_current || found.link.main > self.compacted {
@@ -121,9 +123,9 @@ impl Hasher {
                     self.digest.update(&found.position.to_be_bytes());
                 }
             }
-            visits += found.record.len() / BYTES_PER_VISIT;
+            visits += 1 + found.record.len() / BYTES_PER_VISIT;
         }
-        false
+        (visits > 0).then_some(visits)
     }
 
     /// Starts the next pass. Returns `true` if there is none.

@@ -30,7 +30,7 @@ use crate::steps::VisitMeter;
 use crate::types::Revision;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 /// The most chunks of any history: positions leave a bit to the index, and never overflow.
 const CHUNKS_MAX: u64 = 1 << 56;
@@ -144,6 +144,23 @@ impl History {
         Some(VersionRef { position: at, link, record: self.or_borrowed(at, rest) })
     }
 
+    /// The live versions of a chunk or the tail, at a third of the cost of finding each. `None` if one is unreadable.
+    pub(super) fn versions_of(&self, chunk: u64) -> Option<Vec<VersionRef<'_>>> {
+        let (sealed, live) = (self.chunks.get(chunk), self.live_slots(chunk));
+        let mut versions = Vec::with_capacity(live.count_ones() as usize);
+        for slot in set_bits(live) {
+            self.meter.count();
+            let (base, mut rest) = match sealed {
+                Some(records) => (records.base, records.get(slot)?),
+                None => (self.tail.base, &self.tail.records.get(slot as usize)?[..]),
+            };
+            let position = chunk * CHUNK_POSITIONS + u64::from(slot);
+            let link = RecordLink::decode(base, &mut rest)?;
+            versions.push(VersionRef { position, link, record: self.or_borrowed(position, rest) });
+        }
+        Some(versions)
+    }
+
     /// The record at a position, given what follows its header.
     fn or_borrowed<'a>(&'a self, at: u64, own: &'a [u8]) -> &'a [u8] {
         if !own.is_empty() {
@@ -163,8 +180,9 @@ impl History {
             Some(segment) => segment.share(slot),
             None => self.tail.records.get(slot as usize).cloned(),
         };
-        let raw = raw.expect("every live version has a record");
-        raw.slice(raw.len() - found.record.len()..)
+        let mut raw = raw.expect("every live version has a record");
+        raw.advance(raw.len() - found.record.len());
+        raw
     }
 
     /// The key of the live version at a position.

@@ -8,6 +8,8 @@ use super::chunk::CHUNK_POSITIONS;
 use super::history::{History, VersionRef};
 use super::store::Store;
 use super::view::{KvView, Stored};
+use alloc::vec;
+use alloc::vec::Vec;
 use core::fmt;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -39,36 +41,26 @@ impl DamageFlag {
     }
 }
 
-/// Walks the live versions, and verifies each chunk before it decodes anything of it.
-#[derive(Clone, Copy, Debug)]
+/// Walks the live versions chunk by chunk, and verifies each chunk before it decodes anything of it.
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct VerifyingCursor {
-    position: u64,
-    /// The end of the last verified chunk.
-    verified_end: u64,
+    next_chunk: u64,
 }
 
 impl VerifyingCursor {
-    pub(super) fn at(position: u64) -> VerifyingCursor {
-        VerifyingCursor { position, verified_end: 0 }
-    }
-
+    /// The live versions of the next chunk that has any. The list is empty after the last one.
     pub(super) fn next<'a>(
         &mut self,
         history: &'a History,
-    ) -> Result<Option<VersionRef<'a>>, DamagedChunk> {
-        let adjacent = (self.position < self.verified_end).then(|| history.get(self.position));
-        if let Some(found) = adjacent.flatten() {
-            self.position += 1;
-            return Ok(Some(found));
-        }
-        let Some(at) = history.next_live(self.position) else { return Ok(None) };
-        if at >= self.verified_end {
-            history.verify(at / CHUNK_POSITIONS)?;
-            self.verified_end = (at + 1).next_multiple_of(CHUNK_POSITIONS);
-        }
-        self.position = at + 1;
+    ) -> Result<Vec<VersionRef<'a>>, DamagedChunk> {
+        let Some(at) = history.next_live(self.next_chunk * CHUNK_POSITIONS) else {
+            return Ok(Vec::new());
+        };
+        let chunk = at / CHUNK_POSITIONS;
+        history.verify(chunk)?;
+        self.next_chunk = chunk + 1;
         // A live version is unreadable only if its chunk has changed since it was verified.
-        history.get(at).map(Some).ok_or_else(|| history.origin.set())
+        history.versions_of(chunk).ok_or_else(|| history.origin.set())
     }
 }
 
@@ -91,13 +83,19 @@ impl KvView {
 
     /// The [records](KvView::records), for a copy. They end with an error before the first damaged chunk.
     pub fn verified_records(&self) -> impl Iterator<Item = Result<Stored, DamagedChunk>> + use<> {
-        let (view, mut cursor) = (self.clone(), Some(VerifyingCursor::at(0)));
-        core::iter::from_fn(move || {
+        let (view, mut cursor) = (self.clone(), Some(VerifyingCursor::default()));
+        let chunks = core::iter::from_fn(move || {
             let history = &view.state().history;
-            let found =
-                cursor.as_mut()?.next(history).inspect_err(|_| cursor = None).transpose()?;
-            Some(found.map(|found| Stored::of(history, &found)))
-        })
+            let stored: Vec<_> = match cursor.as_mut()?.next(history) {
+                Ok(versions) => versions.iter().map(|it| Ok(Stored::of(history, it))).collect(),
+                Err(damage) => {
+                    cursor = None;
+                    vec![Err(damage)]
+                }
+            };
+            (!stored.is_empty()).then_some(stored)
+        });
+        chunks.flatten()
     }
 }
 
@@ -111,9 +109,8 @@ mod tests {
     use crate::storage::planner::FileOptions;
     use crate::storage::state::{Checkpoint, StateDecoder, StateEncoder, StateFiles};
     use crate::types::{Index, Mark, Term};
+    use alloc::format;
     use alloc::sync::Arc;
-    use alloc::vec::Vec;
-    use alloc::{format, vec};
 
     /// A store whose first chunk has four dead versions.
     fn store(value_bytes: usize) -> Store {

@@ -22,8 +22,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use tonic::{Request, Response, Status};
 
-/// Records that are hashed between two yields: see `runtime/yielding.rs`.
-const HASH_STEP: usize = 64;
+/// Records that are hashed between two yields.
+const HASH_STEP: usize = 256;
 /// Bytes of the database in one message of a snapshot.
 const SNAPSHOT_PIECE: usize = 32 * 1024;
 /// Bytes that are added to the trailer's hash between two yields: SHA-256 takes ten nanoseconds per

@@ -26,7 +26,8 @@ pub(super) const STORAGE_VERSION: &[u8] = b"storageVersion";
 
 /// A revision as a key of the bucket `key`.
 pub(super) fn revision_key(revision: Revision, tombstone: bool) -> Bytes {
-    let mut key = BytesMut::with_capacity(TOMBSTONE_LEN);
+    // With spare capacity, freezing would allocate again.
+    let mut key = BytesMut::with_capacity(if tombstone { TOMBSTONE_LEN } else { REVISION_LEN });
     key.put_i64(revision.main);
     key.put_u8(SEPARATOR);
     key.put_i64(revision.sub);
