@@ -47,9 +47,9 @@ pub(crate) const ADOPT_MAX: usize = 1024;
 pub const DEFRAGMENT_MAX: u64 = 128;
 
 /// Bytes of log entries, or of their changes, after which a checkpoint is due, however few the entries are.
-/// This limits the replay at a restart and the size of the log on disk. A small
+/// This limits the changes in the heap, the replay at a restart and the size of the log on disk. A small
 /// [budget of memory](crate::Resources) lowers this limit and the next two.
-pub const CHECKPOINT_LOG_BYTES: usize = 64 * 1024 * 1024;
+pub const CHECKPOINT_LOG_BYTES: usize = 32 * 1024 * 1024;
 /// Bytes of applied entries kept in memory for followers that do not respond. One that is further behind
 /// when it comes back gets a snapshot.
 pub const CATCH_UP_BYTES: usize = 32 * 1024 * 1024;

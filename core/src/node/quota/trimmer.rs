@@ -37,7 +37,7 @@ impl HistoryTrimmer {
     /// Whether a change that exceeds the quota fits once the history is compacted. Writes may run ahead of the
     /// compactions, but not without a bound.
     pub(super) fn makes_room(&self, cost: i64, store: &Store) -> bool {
-        let lead_max = self.quota / 4 + (CHECKPOINT_LOG_BYTES as u64).cast_signed();
+        let lead_max = self.quota / 4 + (2 * CHECKPOINT_LOG_BYTES as u64).cast_signed();
         self.live.saturating_add(cost) < self.quota && -self.room(store) < lead_max
     }
 
