@@ -55,18 +55,6 @@ func get(ctx context.Context, client *clientv3.Client, _ string) error {
 	return err
 }
 
-// fill puts keys below a prefix, a hundred at a time.
-func fill(client *clientv3.Client, prefix string, keys, size int) {
-	value := randomText(size)
-	for first := 0; first < keys; first += 100 {
-		var puts []clientv3.Op
-		for nth := first; nth < min(keys, first+100); nth++ {
-			puts = append(puts, clientv3.OpPut(fmt.Sprint(prefix, nth), value))
-		}
-		must(client.Txn(client.Ctx()).Then(puts...).Commit())
-	}
-}
-
 // turnOver takes the servers to where they reuse their files, and leaves the store small.
 func turnOver(client *clientv3.Client, megabytes int) {
 	value := randomText(1_000_000)

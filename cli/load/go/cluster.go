@@ -24,12 +24,12 @@ import (
 )
 
 const etcdFlags = " --name={name} --data-dir={dir} --quota-backend-bytes=8589934592 --initial-cluster={peers}" +
-	" --initial-cluster-state={state} --listen-client-urls=https://{address} --advertise-client-urls=https://{address}" +
+	" --listen-client-urls=https://{address} --advertise-client-urls=https://{address}" +
 	" --listen-peer-urls={peer} --initial-advertise-peer-urls={peer}" +
 	" --client-cert-auth --trusted-ca-file={cert} --cert-file={cert} --key-file={key}" +
 	" --peer-client-cert-auth --peer-trusted-ca-file={cert} --peer-cert-file={cert} --peer-key-file={key}"
 
-// How long a server may take to start, to join or to deliver its events.
+// How long a server may take to start or to deliver its events.
 const patience = 3 * time.Minute
 
 type cluster struct {
@@ -50,10 +50,10 @@ func startCluster(command string) *cluster {
 	c := &cluster{dir: must(filepath.Abs(must(os.MkdirTemp(".", "data")))), command: command}
 	c.writeCertificate()
 	for member := range *members {
-		c.startMember(member, *members, "new")
+		c.startMember(member)
 	}
 	for member := range *members {
-		c.waitFor(member, func(ctx context.Context, client *clientv3.Client) bool { return get(ctx, client, "") == nil })
+		c.waitFor(member)
 	}
 	return c
 }
@@ -72,15 +72,15 @@ func (c *cluster) writeCertificate() {
 	check(os.WriteFile(c.keyFile(), pem.EncodeToMemory(private), 0o600))
 }
 
-func (c *cluster) startMember(member, size int, state string) {
+func (c *cluster) startMember(member int) {
 	var peers []string
-	for peer := range size {
+	for peer := range *members {
 		peers = append(peers, fmt.Sprintf("m%d=%s", peer, peerURL(peer)))
 	}
 	name := fmt.Sprint("m", member)
 	dir := filepath.Join(c.dir, name)
 	check(os.MkdirAll(dir, 0o700))
-	values := strings.NewReplacer("{name}", name, "{dir}", dir, "{peers}", strings.Join(peers, ","), "{state}", state,
+	values := strings.NewReplacer("{name}", name, "{dir}", dir, "{peers}", strings.Join(peers, ","), "{state}", "new",
 		"{address}", clientAddress(member), "{http}", fmt.Sprint("127.0.0.1:", 23810+member),
 		"{peer}", peerURL(member), "{cert}", c.certFile(), "{key}", c.keyFile())
 	words := strings.Fields(c.command)
@@ -100,7 +100,7 @@ func (c *cluster) spawn(words ...string) {
 	c.processes = append(c.processes, process)
 }
 
-func (c *cluster) waitFor(member int, holds func(context.Context, *clientv3.Client) bool) {
+func (c *cluster) waitFor(member int) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	pause := func() {
@@ -111,7 +111,7 @@ func (c *cluster) waitFor(member int, holds func(context.Context, *clientv3.Clie
 	for !listens(clientAddress(member)) {
 		pause()
 	}
-	for client := c.connectTo(clientAddress(member)); !holds(ctx, client); {
+	for client := c.connectTo(clientAddress(member)); get(ctx, client, "") != nil; {
 		pause()
 	}
 }
@@ -144,14 +144,9 @@ func (c *cluster) remove() {
 		client.Close()
 	}
 	for _, process := range c.processes {
-		kill(process)
+		// It may have ended already.
+		_ = process.Process.Kill()
+		_ = process.Wait()
 	}
 	check(os.RemoveAll(c.dir))
-}
-
-func kill(process *exec.Cmd) {
-	if process.ProcessState == nil {
-		check(process.Process.Kill())
-		process.Wait()
-	}
 }

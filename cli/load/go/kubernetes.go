@@ -1,4 +1,5 @@
-// The row kubernetes: the mix of keel-bench's row of that name. Each resource has its own client, which also watches it.
+// The row kubernetes: an API server's writes, through the client that it uses. Each resource has its own client, which also
+// watches it. That client saturates long before the server, whose ceiling keel-bench's row of this name finds.
 
 package main
 

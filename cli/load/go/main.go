@@ -3,7 +3,8 @@
 //	go run . [FLAGS] [NAME=]COMMAND...
 //
 // The servers take turns. Each turn starts on new directories below the current one. The program prints the medians
-// as a table, with the factor by which the first server is better than each other one.
+// as a table, with the factor by which the first server is better than each other one, unless the turns differ more than
+// the servers.
 //
 // A command gets etcd's flags, unless it names {dir}, {address}, {cert} and {key} itself. {http} is a further
 // address, for --listen-client-http-urls.
@@ -22,7 +23,7 @@ import (
 )
 
 var (
-	rowNames    = flag.String("rows", "put,put-1,put-large,txn,range", "also put-20, range-1, kubernetes, neighbour, failover, large, join and join-busy")
+	rowNames    = flag.String("rows", "put,put-1,put-large,txn,range", "also put-20, range-1 and kubernetes; keel-bench runs neighbour, failover, large, join and join-busy")
 	rounds      = flag.Int("rounds", 3, "turns of each server")
 	turn        = flag.Duration("turn", 3*time.Second, "length of a turn; kubernetes makes 10,000 writes for each second")
 	pace        = flag.Int("pace", 0, "writes a second in kubernetes; 0 is as fast as possible")
@@ -33,7 +34,6 @@ var (
 	members     = flag.Int("members", 1, "members of each cluster")
 	serverCores = flag.String("server-cores", "0", "in the format of taskset; pin this program to others")
 	megabytes   = flag.Int("megabytes", 900, "size of the store in join")
-	politeIn    = flag.String("polite-in", "", "run only the polite client of neighbour, for the cluster in this directory")
 )
 
 // The least number of calls behind a p99.
@@ -52,22 +52,14 @@ var rows = map[string]func(*cluster) []figure{
 	"txn":        repeated(100, compareAndPut),
 	"range":      repeated(1000, get),
 	"range-1":    repeated(1, get),
-	"failover":   failover,
-	"large":      large,
 	"kubernetes": kubernetes,
-	"neighbour":  neighbour,
-	"join":       join(0),
-	"join-busy":  join(4),
 }
 
 func main() {
 	flag.Parse()
-	if *politeIn != "" {
-		fmt.Println(bePolite(&cluster{dir: *politeIn}))
-		return
-	}
 	selected := strings.Split(*rowNames, ",")
-	if flag.NArg() == 0 || *rounds < 1 || slices.ContainsFunc(selected, func(row string) bool { return rows[row] == nil }) {
+	isUnknown := func(row string) bool { return rows[row] == nil && movedRows[row] == "" }
+	if flag.NArg() == 0 || *rounds < 1 || slices.ContainsFunc(selected, isUnknown) {
 		flag.Usage()
 		log.Fatal("name the servers, known rows and at least one round")
 	}
@@ -79,7 +71,13 @@ func main() {
 		}
 		names, commands = append(names, name), append(commands, command)
 	}
-	if !*printsJSON {
+	for _, row := range selected {
+		if rows[row] == nil {
+			runMoved(row, names, commands)
+		}
+	}
+	selected = slices.DeleteFunc(selected, func(row string) bool { return rows[row] == nil })
+	if !*printsJSON && len(selected) > 0 {
 		fmt.Printf("| row | figure | %s |\n|---|---|%s\n", strings.Join(names, " | "), strings.Repeat("---|", len(names)))
 	}
 	for _, row := range selected {
@@ -123,10 +121,14 @@ func values(figures []figure) (all []float64) {
 // printRow takes the figures of each turn of each server.
 func printRow(row string, turns [][][]figure) {
 	for nth, figure := range turns[0][0] {
-		first := median(turns[0], nth)
+		first, firstSpread := summary(turns[0], nth)
 		fmt.Printf("| %s | %s | %.1f |", row, figure.name, first)
 		for _, server := range turns[1:] {
-			other := median(server, nth)
+			other, spread := summary(server, nth)
+			if max(firstSpread, spread) > math.Abs(other-first) {
+				fmt.Printf(" %.1f |", other)
+				continue
+			}
 			factor := other / first
 			if strings.HasSuffix(figure.name, "/s") {
 				factor = 1 / factor
@@ -137,12 +139,13 @@ func printRow(row string, turns [][][]figure) {
 	}
 }
 
-func median(turns [][]figure, nth int) float64 {
+// summary returns the median of a figure, and half of its range.
+func summary(turns [][]figure, nth int) (median, spread float64) {
 	var all []float64
 	for _, figures := range turns {
 		all = append(all, figures[nth].value)
 	}
-	return quantile(all, 0.5)
+	return quantile(all, 0.5), (slices.Max(all) - slices.Min(all)) / 2
 }
 
 func quantile(values []float64, share float64) float64 {

@@ -20,16 +20,46 @@ const sectorKB = 0.512
 // startMeter returns the function that ends the measurement, after so many calls.
 func startMeter(servers *cluster) func(calls int) []figure {
 	settle()
-	cpu, device, begun := cpuMicros(servers), deviceKB(servers.dir), time.Now()
+	cpu, device, memory, begun := cpuMicros(servers), deviceKB(servers.dir), sampleMemory(servers), time.Now()
 	return func(calls int) []figure {
-		seconds := time.Since(begun).Seconds()
+		seconds, megabytes := time.Since(begun).Seconds(), memory()
 		settle()
 		return []figure{
 			{"calls/s", float64(calls) / seconds},
 			{"CPU µs each", growth(cpu, cpuMicros(servers)) / float64(calls)},
 			{"device KB each", (deviceKB(servers.dir) - device) / float64(calls)},
+			{"anonymous MB", megabytes},
 		}
 	}
+}
+
+// sampleMemory returns the function that ends the sampling, and gives the mean of a member's anonymous memory. A single
+// sample would depend on when the last garbage collection or checkpoint was.
+func sampleMemory(servers *cluster) func() float64 {
+	end, mean := make(chan struct{}), make(chan float64)
+	go func() {
+		sum, count, ticks := 0.0, 0.0, time.Tick(100*time.Millisecond)
+		for {
+			for _, process := range servers.processes {
+				sum, count = sum+anonymousMB(process.Process.Pid), count+1
+			}
+			select {
+			case <-ticks:
+			case <-end:
+				mean <- sum / count
+				return
+			}
+		}
+	}()
+	return func() float64 {
+		close(end)
+		return <-mean
+	}
+}
+
+func anonymousMB(pid int) float64 {
+	statm, pageMB := fmt.Sprintf("/proc/%d/statm", pid), float64(os.Getpagesize())/1e6
+	return (field(statm, 1) - field(statm, 2)) * pageMB
 }
 
 // settle lets the servers and the kernel do the writes that they have put off.

@@ -149,6 +149,8 @@ pub struct Conn {
     events: VecDeque<ConnectionEvent>,
     /// Whether the data of responses is dropped.
     discards: bool,
+    /// The calls that have ended without a message.
+    failed: u64,
 }
 
 impl Conn {
@@ -188,6 +190,7 @@ impl Conn {
             receiving: BTreeMap::new(),
             events: VecDeque::new(),
             discards: false,
+            failed: 0,
         }
     }
 
@@ -195,6 +198,13 @@ impl Conn {
     #[must_use]
     pub fn discarding(self) -> Conn {
         Conn { discards: true, ..self }
+    }
+
+    /// The number of calls that have ended without a message.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn failed_calls(&self) -> u64 {
+        self.failed
     }
 
     /// Makes a call while no other is in flight; returns its response.
@@ -359,7 +369,7 @@ impl Conn {
 
     fn on_end(&mut self, flags: u8, stream: u32) {
         if flags & flag::END_STREAM != 0 {
-            self.receiving.remove(&stream);
+            self.failed += u64::from(self.receiving.remove(&stream).is_none());
             self.sending.remove(&stream);
             self.events.push_back(ConnectionEvent::End(stream));
         }

@@ -3,6 +3,8 @@
 use super::child::{OwnedProcess, Signal};
 use super::deadline::Deadline;
 use super::ports::ClaimedPorts;
+use super::rpc::call;
+use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -363,12 +365,19 @@ pub fn free_addr() -> io::Result<String> {
     Ok(format!("127.0.0.1:{port}"))
 }
 
-/// One `GET /health` over HTTP/1.1.
+/// One `GET /health` over HTTP/1.1, or a linearizable read at a port that only has gRPC.
 async fn healthy(addr: &str) -> io::Result<bool> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    // A server of HTTP/2 begins with such a frame.
+    const FRAME_TYPE_AT: usize = 3;
+    const SETTINGS: u8 = 4;
     let mut socket = tokio::net::TcpStream::connect(addr).await?;
     socket.write_all(b"GET /health HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").await?;
     let mut answer = Vec::new();
     socket.read_to_end(&mut answer).await?;
+    if answer.get(FRAME_TYPE_AT) == Some(&SETTINGS) {
+        let read = pb::RangeRequest { key: "health".into(), ..Default::default() };
+        return Ok(call(addr, &read).await.is_ok());
+    }
     Ok(answer.windows(6).any(|w| w == b"\"true\""))
 }

@@ -23,8 +23,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// Callers who repeat one call.
 struct Rude {
-    /// The names of the polite client's p99 beside them, and of the server's heap.
-    figures: [&'static str; 2],
+    /// The names of the polite client's p99 beside them, of the server's heap, and of their own rate.
+    figures: [&'static str; 3],
     connections: usize,
     calls_each: usize,
     call: (Method, Vec<u8>),
@@ -48,27 +48,32 @@ fn rude_clients() -> [Rude; 5] {
     let rude =
         |figures, connections, calls_each, call| Rude { figures, connections, calls_each, call };
     [
-        rude(["p99 ms beside 200 sorted ranges", "heap MB beside them"], 10, 20, encoded(&sorted)),
         rude(
-            ["p99 ms beside 50 writes that list", "heap MB beside those writes"],
+            ["p99 ms beside 200 sorted ranges", "heap MB beside them", "sorted ranges/s"],
+            10,
+            20,
+            encoded(&sorted),
+        ),
+        rude(
+            ["p99 ms beside 50 writes that list", "heap MB beside those writes", "such writes/s"],
             5,
             10,
             encoded(&lists),
         ),
         rude(
-            ["p99 ms beside 4 times 128 long compares", "heap MB beside compares"],
+            ["p99 ms beside 4 times 128 long compares", "heap MB beside compares", "compares/s"],
             4,
             1,
             encoded(&compares),
         ),
         rude(
-            ["p99 ms beside 200 puts of 1 MiB", "heap MB beside puts"],
+            ["p99 ms beside 200 puts of 1 MiB", "heap MB beside puts", "such puts/s"],
             10,
             20,
             encoded(&put_request("/rude".into(), 1 << 20)),
         ),
         rude(
-            ["p99 ms beside 40 lists of 120 MB", "heap MB beside lists"],
+            ["p99 ms beside 40 lists of 120 MB", "heap MB beside lists", "lists/s"],
             40,
             1,
             encoded(&below(PODS)),
@@ -84,7 +89,7 @@ pub(crate) async fn run(member: &SecureMember, span: Duration) -> io::Result<Vec
     member.fill(PODS, KEYS, OBJECT_BYTES).await?;
     member.fill(SMALL, KEYS, 20).await?;
     let mut figures = Vec::new();
-    for Rude { figures: [wait, heap], connections, calls_each, call } in rude_clients() {
+    for Rude { figures: [wait, heap, rate], connections, calls_each, call } in rude_clients() {
         // The server finishes what the ones before have left.
         sleep(span).await;
         let mut conns = Vec::new();
@@ -104,10 +109,16 @@ pub(crate) async fn run(member: &SecureMember, span: Duration) -> io::Result<Vec
             most = most.max(member.server().usage()?.anonymous);
             sleep(10 * PAUSE).await;
         }
-        gather(rude).await?;
+        let ended = gather(rude).await?;
+        let served = ended.count() as f64 - ended.failed as f64;
         let mut samples =
             polite.join().map_err(|_| io::Error::other("the polite client panicked"))??;
         figures.extend([cost(wait, samples.percentile(0.99)), cost(heap, most as f64 / 1e6)]);
+        figures.push(Figure {
+            name: rate,
+            value: served / span.as_secs_f64(),
+            more_is_better: true,
+        });
     }
     Ok(figures)
 }

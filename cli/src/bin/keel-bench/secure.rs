@@ -124,6 +124,7 @@ pub(crate) async fn repeat(
             samples.add(begun.elapsed());
         }
     }
+    samples.failed = conn.failed_calls();
     Ok(samples)
 }
 

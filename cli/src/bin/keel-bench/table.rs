@@ -44,28 +44,38 @@ impl Table {
         out.push('\n');
         for (row, name, more_is_better) in &self.lines {
             let _ = write!(out, "| {row} | {name} |");
-            let medians: Vec<f64> =
-                servers.iter().map(|server| self.median(row, name, server)).collect();
-            for median in &medians {
-                let _ = write!(out, " {} |", number(*median));
+            let rounds: Vec<&[f64]> = servers.iter().map(|it| self.rounds(row, name, it)).collect();
+            for values in &rounds {
+                let _ = write!(out, " {} |", number(median(values)));
             }
-            for theirs in &medians[1..] {
-                let ratio = if *more_is_better { medians[0] / theirs } else { theirs / medians[0] };
-                let shown =
-                    if ratio.is_finite() { format!("{ratio:.2}×") } else { String::from("-") };
-                let _ = write!(out, " {shown} |");
+            for theirs in &rounds[1..] {
+                let ours = rounds[0];
+                let ratio = if *more_is_better { ratio(ours, theirs) } else { ratio(theirs, ours) };
+                let _ = write!(out, " {} |", ratio.map_or("-".into(), |it| format!("{it:.2}×")));
             }
             out.push('\n');
         }
         out
     }
 
-    fn median(&self, row: &str, name: &'static str, server: &str) -> f64 {
-        let cell = (row.to_owned(), name, server.to_owned());
-        let mut values = self.values.get(&cell).cloned().unwrap_or_default();
-        values.sort_by(f64::total_cmp);
-        values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
+    fn rounds(&self, row: &str, name: &'static str, server: &str) -> &[f64] {
+        self.values.get(&(row.to_owned(), name, server.to_owned())).map_or(&[], Vec::as_slice)
     }
+}
+
+/// The ratio of the medians, unless the rounds differ more than those do. Servers that take turns drift together,
+/// so the spread is that of their differences.
+fn ratio(above: &[f64], below: &[f64]) -> Option<f64> {
+    let differences = above.iter().zip(below).map(|(above, below)| above - below);
+    let spread = (differences.clone().reduce(f64::max)? - differences.reduce(f64::min)?) / 2.0;
+    let (above, below) = (median(above), median(below));
+    Some(above / below).filter(|ratio| ratio.is_finite() && spread <= (above - below).abs())
+}
+
+fn median(values: &[f64]) -> f64 {
+    let mut values = values.to_vec();
+    values.sort_by(f64::total_cmp);
+    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
 fn number(value: f64) -> String {
@@ -81,6 +91,19 @@ fn number(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rounds_that_differ_more_than_the_servers_give_no_ratio() {
+        let cases = [
+            ([10.0, 16.0, 300.0], [20.0, 30.0, 40.0], None),
+            ([10.0, 16.0, 300.0], [1500.0, 1600.0, 1700.0], Some(0.01)),
+            ([99.0, 198.0, 297.0], [100.0, 200.0, 300.0], Some(0.99)),
+            ([1.0, 1.0, 1.0], [0.0, 0.0, 0.0], None),
+        ];
+        for (above, below, expected) in cases {
+            assert_eq!(ratio(&above, &below), expected, "{above:?} to {below:?}");
+        }
+    }
 
     #[test]
     fn a_ratio_above_one_is_better_whichever_way_the_figure_counts() {
