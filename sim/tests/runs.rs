@@ -1,7 +1,9 @@
 //! Each scenario, seed and mutant as a test of its own: `cargo test --test runs -- --include-ignored NAME`.
 //!
-//! Without that flag only a sample runs, and the others are reported as ignored. `.ci/suites` runs those.
+//! Without that flag only a sample runs. `.ci/suites` runs the others.
 //! `REWRITE=1` updates the events in the scenarios of the core; read the difference before you commit it.
+
+mod sample;
 
 use keel_sim::coverage::CoveragePoint;
 use keel_sim::explore::explore;
@@ -9,6 +11,7 @@ use keel_sim::mutants::{FAST, Mutation, guards, why_harmless};
 use keel_sim::scenario::{Level, Platform, ScenarioFile};
 use keel_sim::{Scenario, turmoil_net};
 use libtest_mimic::{Arguments, Failed, Trial};
+use sample::is_drawn;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -104,7 +107,7 @@ fn main() -> ExitCode {
             cfg!(debug_assertions) && is_fast(mutant) && is_drawn(&name, MUTANT_SAMPLE);
         Trial::test(name, move || is_caught(mutant)).with_ignored_flag(!is_sampled)
     }));
-    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+    sample::run(&Arguments::from_args(), trials)
 }
 
 /// All scenarios whose only faults are crashes and partitions.
@@ -134,11 +137,6 @@ fn turmoil_trials() -> Vec<Trial> {
 fn passes_on_turmoil(scenario: &Scenario) -> Verdict {
     let failure = scenario.expect.failure(turmoil_net::run(scenario).err().as_ref());
     failure.map_or(Ok(()), |why| Err(format!("{why}\n{scenario}").into()))
-}
-
-/// By the hash of its name, so that nobody picks the easy ones, and a new test displaces no other.
-fn is_drawn(name: &str, one_of: u64) -> bool {
-    u64::from(crc32fast::hash(name.as_bytes())).is_multiple_of(one_of)
 }
 
 fn scenarios(folder: &str) -> Vec<PathBuf> {

@@ -1,15 +1,18 @@
 //! Each line has its effect on each simulated driver that accepts it, and each scenario that must fail does:
 //! `cargo test --test effects -- --include-ignored NAME`.
 //!
-//! Without that flag only a sample runs, and the others are reported as ignored. `.ci/suites` runs those.
+//! Without that flag only a sample runs. `.ci/suites` runs the others.
 //! With `--nocapture`, the test of a line that fails prints what the members have logged.
+
+#[path = "../sample/mod.rs"]
+mod sample;
 
 use keel_sim::effects::{Driver, KnownOutcome, cells};
 use libtest_mimic::{Arguments, Failed, Trial};
 use std::process::ExitCode;
 
 /// Of how many tests one is in the sample.
-const SAMPLE: u32 = 24;
+const SAMPLE: u64 = 24;
 
 /// The name of a group, and the folder of its scenarios.
 const OUTCOMES: [(&str, &str); 2] =
@@ -20,7 +23,7 @@ fn main() -> ExitCode {
     // A cell without a row is a test that fails.
     let trials = trials(arguments.nocapture)
         .unwrap_or_else(|why| vec![Trial::test("the_tables_are_complete", || Err(why.into()))]);
-    libtest_mimic::run(&arguments, trials).exit_code()
+    sample::run(&arguments, trials)
 }
 
 fn trials(prints_logs: bool) -> Result<Vec<Trial>, String> {
@@ -45,8 +48,7 @@ fn trials(prints_logs: bool) -> Result<Vec<Trial>, String> {
     Ok(trials)
 }
 
-/// By the hash of its name, so that nobody picks the easy ones, and a new test displaces no other.
 fn sampled(name: String, test: impl FnOnce() -> Result<(), Failed> + Send + 'static) -> Trial {
-    let is_drawn = crc32fast::hash(name.as_bytes()).is_multiple_of(SAMPLE);
+    let is_drawn = sample::is_drawn(&name, SAMPLE);
     Trial::test(name, test).with_ignored_flag(!is_drawn)
 }
