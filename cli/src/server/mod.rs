@@ -29,6 +29,8 @@ mod runtime;
 mod settings;
 mod shadow;
 mod tls;
+#[doc(hidden)]
+pub mod tuning;
 mod urls;
 mod values;
 

@@ -297,6 +297,16 @@ impl Settings {
         Settings { host: Some(at.ip()), ..self.with(name, format!("http://{at}")) }
     }
 
+    /// Whether they are from a configuration file.
+    pub(super) fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
+    /// The keys or variables that belong to no flag.
+    pub(super) fn unknown(&self) -> &[String] {
+        &self.unknown
+    }
+
     /// Whether a flag was set.
     #[must_use]
     pub fn is_set(&self, name: &str) -> bool {
