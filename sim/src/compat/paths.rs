@@ -48,9 +48,9 @@ pub mod nemesis {
 /// A run or an incident as a web page.
 pub mod picture {
     pub use crate::compat::html;
-    pub use crate::page::picture::page;
     #[doc(hidden)]
-    pub use crate::page::picture::{Incident, IncidentOptions};
+    pub use crate::page::picture::{Incident, IncidentOptions, ScenarioPage};
+    pub use crate::page::picture::{page, turmoil_page};
 }
 
 /// Scenarios as version 0.2.0 offered them. [`scenario`] has their successors.
@@ -93,7 +93,7 @@ pub mod shrink {
 /// Scenarios on turmoil's own network.
 #[doc(hidden)]
 pub mod turmoil_net {
-    pub use crate::drivers::turmoil_net::{run, supports};
+    pub use crate::drivers::turmoil_net::{run, run_with_timeline, supports};
     pub use crate::search::nemesis::turmoil_scenario as random_scenario;
 }
 

@@ -3,6 +3,17 @@
 use crate::language::Share;
 use std::fmt;
 use std::time::Duration;
+use tonic::Code;
+
+/// Whether a call with this result counts as served. An error about the request itself, such as "lease not found", is
+/// an answer, too.
+pub(crate) fn is_served(code: Code) -> bool {
+    use Code::{FailedPrecondition, InvalidArgument, NotFound, OutOfRange, PermissionDenied};
+    matches!(
+        code,
+        Code::Ok | NotFound | OutOfRange | FailedPrecondition | InvalidArgument | PermissionDenied
+    )
+}
 
 /// What clients saw, from the first acknowledged write or the first fault to the end of the run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,11 +1,14 @@
-//! The timeline of a run for `keel-sim trace`. It is recorded only on request, and does not change
-//! the run.
+//! The timeline of a run, for its page. It is recorded only on request, and does not change the run.
 
+use crate::language::Action;
 use crate::machine::faults::ResolvedAction;
+use crate::run::Clue;
 use crate::run::history::Operation;
 use keel_core::raft::Message;
 use keel_core::{Instant, NodeId};
 use std::collections::BTreeMap;
+use std::ops::Range;
+use tonic::Code;
 
 /// Everything that the page of a run shows.
 #[derive(Clone, Debug, Default)]
@@ -20,8 +23,24 @@ pub struct Timeline {
     pub reached: BTreeMap<usize, usize>,
     /// The actions of the scenario, as they were executed.
     pub(crate) actions: Vec<(Instant, ResolvedAction)>,
-    /// What the members have logged, with the member of each line.
-    pub(crate) log_lines: Vec<(usize, String)>,
+    /// When a member has answered the request of an action.
+    pub(crate) answers: Vec<(Instant, usize, Action)>,
+    /// When the run has ended.
+    pub(crate) end: Instant,
+    /// When the faults have ended, unless the run has ended before.
+    pub(crate) quiet: Option<Instant>,
+    /// The calls that the figures count.
+    pub(crate) calls: Vec<MeasuredCall>,
+    /// The time of [`Availability::longest_gap`](crate::Availability::longest_gap).
+    pub(crate) longest_gap: Option<Range<Instant>>,
+    /// What the members have logged, with the time and the member of each line.
+    pub(crate) log_lines: Vec<(Instant, usize, String)>,
+    /// What bare cores, which have no log, have said about their roles.
+    pub(crate) clues: Vec<(Instant, usize, Clue)>,
+    /// Each change of a process, from a driver that cannot look into members. Their logs then tell the roles.
+    pub(crate) processes: Vec<(Instant, usize, ProcessState)>,
+    /// The events of a run that has no [`Report`](crate::Report).
+    pub(crate) events: Vec<(Instant, String)>,
     /// The last state of each member.
     last: BTreeMap<usize, MemberState>,
 }
@@ -45,6 +64,33 @@ impl Timeline {
             self.last.insert(member, stand);
         }
     }
+
+    /// Records the state of a member's process if it has changed.
+    pub(crate) fn record_process(&mut self, at: Instant, member: usize, state: ProcessState) {
+        let last = self.processes.iter().rfind(|(_, of, _)| *of == member);
+        if last.map_or(ProcessState::Down, |(.., last)| *last) != state {
+            self.processes.push((at, member, state));
+        }
+    }
+}
+
+/// What can be seen of a member from outside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProcessState {
+    Down,
+    Suspended,
+    Runs,
+}
+
+/// A call of a scenario's client, from when it was due until the client had a response or gave up.
+#[derive(Clone, Debug)]
+pub(crate) struct MeasuredCall {
+    /// Its number in the history, if that has it.
+    pub(crate) operation: Option<usize>,
+    /// The member to which it was sent last, if that is known.
+    pub(crate) member: Option<usize>,
+    pub(crate) time: Range<Instant>,
+    pub(crate) code: Code,
 }
 
 /// A member's state from a given time on.

@@ -122,6 +122,12 @@ impl Cluster {
         leaders.max().map(|(_, name)| name)
     }
 
+    /// The names of the members.
+    #[must_use]
+    pub fn names(&self) -> Vec<&str> {
+        self.members.iter().map(|member| member.name()).collect()
+    }
+
     /// What a member has logged in all its starts, as lines of JSON.
     ///
     /// # Panics

@@ -7,6 +7,7 @@ mod calibrate;
 mod check;
 mod explore;
 mod mutants;
+mod pages;
 mod real;
 mod recordings;
 mod scenarios;
@@ -70,7 +71,7 @@ enum Command {
         overrides: Overrides,
     },
     /// Draw the run of a scenario, or the flight recordings of a cluster's members, as a web page with
-    /// members, terms, messages, faults and requests.
+    /// latency, failed calls, faults, roles and messages.
     Trace {
         /// Scenario file, or the recorder directory of each member.
         #[arg(required = true)]
@@ -145,11 +146,11 @@ fn execute_command(command: Command) -> Result<ExitCode, String> {
         }
         Command::Trace { what, shown, html, overrides } => match what.as_slice() {
             [scenario] if !is_recording(scenario) => {
-                if shown != TraceOptions::default() {
-                    return Err(String::from("--*-time and --show-values are only for recordings"));
+                if shown.has_window() {
+                    return Err(String::from("--*-time is only for recordings"));
                 }
-                let page = html.flatten().unwrap_or_else(|| scenario.with_extension("html"));
-                scenarios::trace(scenario, &overrides, &page)
+                let page = pages::file_for(scenario, html.flatten())?;
+                scenarios::trace(scenario, &overrides, shown.show_values, &page)
             }
             _ if overrides != Overrides::default() => {
                 Err(String::from("--level and --seed are only for scenarios"))

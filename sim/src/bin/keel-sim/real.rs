@@ -1,5 +1,7 @@
 //! The commands that run scenario files on real processes.
 
+use crate::pages;
+use keel_sim::picture::ScenarioPage;
 use keel_sim::real::{ExtraFlags, GoClient, RealReport, RealRun, ServerSpec};
 use keel_sim::scenario::{Expect, Platform, Scenario, ScenarioFile};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -32,6 +34,12 @@ pub(crate) struct RealOptions {
     /// Print actions, elections and exits as they happen.
     #[arg(long, short)]
     verbose: bool,
+    /// Draw all servers on one web page in this file; by default it is named like the scenario.
+    #[arg(long, value_name = "PAGE", num_args = 0..=1)]
+    html: Option<Option<PathBuf>>,
+    /// Show on that page the values that clients wrote and read.
+    #[arg(long, requires = "html")]
+    show_values: bool,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -85,9 +93,14 @@ struct Comparison<'a> {
     expect: Expect,
     /// The runs, with their headings.
     columns: Vec<(String, RealRun)>,
+    /// The page and its file, if one is wanted.
+    page: Option<(ScenarioPage, PathBuf)>,
 }
 
 pub(crate) fn compare(options: &RealOptions) -> Result<ExitCode, String> {
+    if options.files.len() > 1 && matches!(options.html, Some(Some(_))) {
+        return Err(String::from("each scenario gets a page of its own: give --html no name"));
+    }
     let servers = options.servers.iter().map(|it| server(it)).collect::<Result<Vec<_>, _>>()?;
     let stem = |path: &PathBuf| path.file_stem().unwrap_or_default().display().to_string();
     let files = options.files.iter().zip(distinct(options.files.iter().map(stem).collect()));
@@ -132,18 +145,24 @@ impl<'a> Comparison<'a> {
             let mut run = prepare(path, &scenario, server, &options.flags)?;
             run.logs = options.logs.as_ref().map(|dir| dir.join(name).join(&heading));
             run.is_verbose = options.verbose;
+            run.has_timeline = options.html.is_some();
             columns.push((heading, run));
         }
-        Ok(Comparison { path, expect: scenario.expect, columns })
+        let file = options.html.clone().map(|named| pages::file_for(path, named)).transpose()?;
+        let page = file.map(|file| (pages::begin(path, &scenario, options.show_values), file));
+        Ok(Comparison { path, expect: scenario.expect, columns, page })
     }
 
     /// Runs one server after the other, so that they do not compete. Returns whether all have passed.
-    async fn run(&self, client: Option<&GoClient>) -> Result<bool, String> {
+    async fn run(mut self, client: Option<&GoClient>) -> Result<bool, String> {
         outln!("{}", self.path.display());
         let (mut table, mut remarks, mut all_pass) = (Vec::new(), Vec::new(), true);
         for (heading, run) in &self.columns {
             let report = run.measure(client).await.map_err(|it| format!("{heading}: {it}"))?;
             let failure = self.expect.failure(report.violation.as_ref());
+            if let Some((page, _)) = &mut self.page {
+                page.add_real(heading, &report);
+            }
             table.push(cells(heading, &report, failure.is_none()));
             all_pass &= failure.is_none();
             remarks.extend(failure.map(|why| format!("{heading}: {why:.FAILURE_CHARS_MAX$}")));
@@ -156,6 +175,9 @@ impl<'a> Comparison<'a> {
         }
         print_table(&table);
         remarks.iter().for_each(|remark| outln!("  {remark}"));
+        if let Some((page, file)) = self.page {
+            pages::write(&file, &page.html())?;
+        }
         Ok(all_pass)
     }
 }

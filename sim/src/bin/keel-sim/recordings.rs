@@ -3,7 +3,6 @@
 use jiff::Timestamp;
 use keel_sim::picture::{Incident, IncidentOptions};
 use keel_sim::recording::{self, Recording, ReplayPrinter, Until};
-use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Where to stop a replay, and what to print.
@@ -27,8 +26,8 @@ pub(crate) struct ReplayOptions {
     trace: bool,
 }
 
-/// What the page of recordings shows.
-#[derive(clap::Args, Default, PartialEq)]
+/// What a page shows.
+#[derive(clap::Args)]
 pub(crate) struct TraceOptions {
     /// Leave out what was recorded before this date, such as 2026-11-26T09:52:00Z.
     #[arg(long, value_name = "DATE")]
@@ -38,7 +37,13 @@ pub(crate) struct TraceOptions {
     until_time: Option<Timestamp>,
     /// Show the values that clients wrote. Passwords and tokens are never shown.
     #[arg(long)]
-    show_values: bool,
+    pub(crate) show_values: bool,
+}
+
+impl TraceOptions {
+    pub(crate) fn has_window(&self) -> bool {
+        self.from_time.is_some() || self.until_time.is_some()
+    }
 }
 
 pub(crate) fn is_recording(path: &Path) -> bool {
@@ -80,11 +85,9 @@ pub(crate) fn trace(dirs: &[PathBuf], shown: &TraceOptions, page: &Path) -> Resu
     (options.from, options.until) = (shown.from_time, shown.until_time);
     options.show_values = shown.show_values;
     let incident = Incident::replay(dirs, &options)?;
-    fs::write(page, incident.page())
-        .map_err(|error| format!("cannot write {}: {error}", page.display()))?;
     for failure in incident.failures() {
         eprintln!("keel-sim: {failure}");
     }
-    outln!("open {} in a browser", page.display());
-    Ok(incident.failures().is_empty())
+    let is_complete = incident.failures().is_empty();
+    crate::pages::write(page, &incident.page()).map(|()| is_complete)
 }

@@ -1,8 +1,7 @@
 //! The commands that run scenario files in the simulator.
 
-use keel_sim::picture;
+use crate::pages;
 use keel_sim::scenario::{Level, Platform, ScenarioFile};
-use std::fs;
 use std::path::{Path, PathBuf};
 
 /// What the command line changes in a scenario.
@@ -64,14 +63,19 @@ pub(crate) fn replay(path: &Path, overrides: &Overrides) -> Result<bool, String>
     Ok(report.violation.is_none() && again == report.trace)
 }
 
-pub(crate) fn trace(path: &Path, overrides: &Overrides, page: &Path) -> Result<bool, String> {
+pub(crate) fn trace(
+    path: &Path,
+    overrides: &Overrides,
+    show_values: bool,
+    file: &Path,
+) -> Result<bool, String> {
     let scenario = overrides.read(path)?.scenario;
     let (report, timeline) = scenario.run_with_timeline();
-    fs::write(page, picture::page(&scenario, &report, &timeline))
-        .map_err(|error| format!("cannot write {}: {error}", page.display()))?;
+    let mut page = pages::begin(path, &scenario, show_values);
+    page.add_simulated(&report, &timeline);
     let ending = report.event_log.last().map_or("", String::as_str);
-    outln!("{ending}; {}; open {} in a browser", report.availability, page.display());
-    Ok(true)
+    out!("{ending}; {}; ", report.availability);
+    pages::write(file, &page.html()).map(|()| true)
 }
 
 pub(crate) fn shrink(path: &Path, overrides: &Overrides) -> Result<bool, String> {

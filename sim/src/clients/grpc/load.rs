@@ -96,6 +96,7 @@ impl<T: Testbed> LoadClient<T> {
         let open = testbed.monitor().borrow_mut().begin_call(CallKind::of(&call), due);
         let operation =
             testbed.history().borrow_mut().begin(self.number, call.clone(), testbed.now());
+        testbed.monitor().borrow_mut().identify_call(&open, operation);
         let left = due.after(testbed.knobs().timeout).since(testbed.now());
         let deadline = tokio::time::Instant::now() + left;
         let mut attempt = Attempt { operation, call: &call, deadline, member: self.any_member() };

@@ -41,6 +41,7 @@ fn perform(cluster: &Rc<RealCluster>, action: &Action) -> io::Result<()> {
     let resolve = |target: Target| target.resolve(machines, leader, |at| cluster.runs(at));
     let resolved = ResolvedAction::new(action, resolve);
     cluster.log(&resolved.to_string());
+    cluster.record(|timeline, now| timeline.actions.push((now, resolved.clone())));
     let recorded = cluster.monitor.borrow_mut().on_action(cluster.now(), &resolved);
     let effect =
         if resolved.misses() { recorded } else { carry_out(cluster, &resolved, recorded)? };
@@ -125,6 +126,7 @@ pub(super) async fn schedule_cpu(cluster: Rc<RealCluster>, at: usize) -> io::Res
             None => (false, Duration::MAX),
         };
         cluster.members[at].borrow_mut().set_stopped(is_stopped);
+        cluster.record_process(at);
         let _ = timeout(lasts, cluster.changed.notified()).await;
     }
 }

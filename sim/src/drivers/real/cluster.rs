@@ -10,8 +10,8 @@ use crate::judge::availability::Monitor;
 use crate::language::Knobs;
 use crate::machine::faults::MemberFaults;
 use crate::machine::member::name;
-use crate::run::Violation;
 use crate::run::history::History;
+use crate::run::{Timeline, Violation};
 use keel_core::Instant;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::convert::Infallible;
@@ -33,6 +33,7 @@ pub(super) struct RealCluster {
     pub(super) members: Vec<RefCell<RealMember>>,
     pub(super) monitor: RefCell<Monitor>,
     pub(super) history: RefCell<History>,
+    pub(super) timeline: RefCell<Timeline>,
     pub(super) workload: Workload,
     /// The first violation that was noticed during the run.
     pub(super) violation: OnceCell<Violation>,
@@ -65,6 +66,7 @@ impl RealCluster {
             members: (0..run.scenario.knobs.machines()).map(member).collect::<Result<_, _>>()?,
             monitor: RefCell::new(Monitor::new(&run.scenario)),
             history: RefCell::default(),
+            timeline: RefCell::default(),
             workload: Workload::default(),
             violation: OnceCell::new(),
             witnessed: Cell::default(),
@@ -135,7 +137,7 @@ impl RealCluster {
             if member.pid() != pid {
                 self.changed.notify_waiters();
             }
-            for term in member.read_elections()? {
+            for term in member.read_elections(|line| self.record_line(at, line))? {
                 self.log(&format!("{} leads in term {term}", name(at)));
                 if self.zero.get().is_some() {
                     self.monitor.borrow_mut().on_election(self.now(), at);
@@ -182,7 +184,9 @@ impl RealCluster {
         }
         let entry = |at: usize| format!("{}={}", name(at), self.members[at].borrow().peer.url());
         let initial = listed.into_iter().map(entry).collect::<Vec<_>>().join(",");
+        self.record_process(at);
         self.members[at].borrow_mut().start(&self.run, initial, &self.scratch, self.faults(at))?;
+        self.record_process(at);
         self.changed.notify_waiters();
         Ok(())
     }
@@ -200,6 +204,7 @@ impl RealCluster {
 
     pub(super) fn log(&self, event: &str) {
         let line = format!("{:7.3}s {event}\n", self.now().since(Instant(0)).as_secs_f64());
+        self.record(|timeline, now| timeline.events.push((now, event.to_owned())));
         // A run does not fail for want of its commentary.
         let _ = (&self.events).write_all(line.as_bytes());
         if self.run.is_verbose {

@@ -25,6 +25,7 @@ pub(super) async fn measure(
     let load = start(cluster, routes);
     actions::play(Rc::clone(cluster)).await?;
     let stores = recovery::wait(cluster, &load).await;
+    let timeline = cluster.finish_timeline();
     let violation = check(cluster, &load, stores).err();
     cluster.log(&violation.as_ref().map_or(String::from("ok"), |it| format!("broken {it}")));
     Ok(RealReport {
@@ -34,6 +35,7 @@ pub(super) async fn measure(
         peak_memory: cluster.peak_memory.get(),
         peak_disk: cluster.peak_disk.get(),
         has_unseen_revisions: load.has_unseen_revisions(),
+        timeline,
     })
 }
 

@@ -258,9 +258,10 @@ impl RealMember {
     }
 
     /// The terms that it has won since the last call. Its log tells them even if it answers no request.
-    pub(super) fn read_elections(&mut self) -> io::Result<Vec<u64>> {
+    pub(super) fn read_elections(&mut self, mut on_line: impl FnMut(&str)) -> io::Result<Vec<u64>> {
         let mut won = Vec::new();
         while let Some(line) = self.log.next_line()? {
+            on_line(&line);
             let Some((role, term)) = role_change(&line) else { continue };
             let leads_in = (role == "leader").then_some(term);
             won.extend(leads_in);

@@ -22,6 +22,7 @@ mod relay;
 mod server;
 mod server_log;
 mod support;
+mod timeline;
 
 pub use go_client::GoClient;
 pub use host::freezer::{DiskLayer, FreezableDisk};
@@ -29,7 +30,7 @@ pub use host::volumes::TmpfsVolume;
 pub use server::{ExtraFlags, ServerSpec};
 
 use crate::language::Scenario;
-use crate::run::{Availability, Violation};
+use crate::run::{Availability, Timeline, Violation};
 use cluster::RealCluster;
 use host::process::spawn_foreground;
 use std::io;
@@ -48,6 +49,8 @@ pub struct RealRun {
     pub logs: Option<PathBuf>,
     /// Whether events are printed to standard error as they happen.
     pub is_verbose: bool,
+    /// Whether the report gets a timeline.
+    pub has_timeline: bool,
 }
 
 /// The result of a run under the scenario's load.
@@ -66,6 +69,8 @@ pub struct RealReport {
     pub peak_disk: u64,
     /// Whether revisions were compacted before any watch saw them, which leaves fewer checks.
     pub has_unseen_revisions: bool,
+    /// Empty, unless the run [has one](RealRun::has_timeline).
+    pub timeline: Timeline,
 }
 
 impl RealRun {
@@ -75,7 +80,14 @@ impl RealRun {
     ///
     /// Names what this machine or these servers cannot do.
     pub fn new(scenario: Scenario, servers: ServerSpec, flags: ExtraFlags) -> Result<Self, String> {
-        let run = RealRun { scenario, servers, flags, logs: None, is_verbose: false };
+        let run = RealRun {
+            scenario,
+            servers,
+            flags,
+            logs: None,
+            is_verbose: false,
+            has_timeline: false,
+        };
         run.check_support().map(|()| run)
     }
 

@@ -38,6 +38,7 @@ pub(super) async fn carry_out(
         if result.is_ok() && cue != Cue::Election {
             cluster.monitor.borrow_mut().on_cue(cue, at);
         }
+        cluster.record(|timeline, now| timeline.answers.push((now, at, action.clone())));
         match &result {
             Ok(()) => cluster.log(&format!("`{action}` is done")),
             Err(status) => cluster.log(&format!("`{action}` has failed: {}", status.message())),

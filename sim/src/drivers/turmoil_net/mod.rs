@@ -50,16 +50,15 @@ pub fn run(scenario: &Scenario) -> Result<(), Violation> {
 
 /// Runs a scenario, and tells what has happened. The figures are worse than those of any real network, so they only
 /// show whether a line has had its effect.
-pub(crate) fn run_with_timeline(scenario: &Scenario) -> (Report, Timeline) {
+#[must_use]
+pub fn run_with_timeline(scenario: &Scenario) -> (Report, Timeline) {
     let mut run = TurmoilRun::new(scenario);
     let violation = run.play(scenario).err();
-    let mut timeline = Timeline::default();
-    for at in 0..scenario.knobs.machines() {
-        for line in run.cluster.log(&name(at)).lines() {
-            run.trace.log_line(line);
-            timeline.log_lines.push((at, line.to_owned()));
-        }
-    }
+    let mut timeline = run.timeline;
+    timeline.add_logs_of(&run.cluster);
+    timeline.log_lines.iter().for_each(|(.., line)| run.trace.log_line(line));
+    timeline.operations.append(&mut run.access.history.take().0);
+    run.access.monitor.borrow().add_to(&mut timeline, run.access.now());
     let report = Report {
         violation,
         availability: run.access.monitor.borrow().availability(run.access.now()),
@@ -80,6 +79,7 @@ struct TurmoilRun {
     last_leader: Option<usize>,
     /// A digest of the clients' history.
     trace: Trace,
+    timeline: Timeline,
 }
 
 impl TurmoilRun {
@@ -99,7 +99,8 @@ impl TurmoilRun {
             .configure(|at, config| with_knobs(config, at, knobs))
             .add_to(&mut sim);
         let access = Rc::new(TurmoilAccess::new(scenario));
-        TurmoilRun { sim, cluster, access, last_leader: None, trace: Trace::default() }
+        let (trace, timeline) = (Trace::default(), Timeline::default());
+        TurmoilRun { sim, cluster, access, last_leader: None, trace, timeline }
     }
 
     fn play(&mut self, scenario: &Scenario) -> Result<(), Violation> {
@@ -116,6 +117,7 @@ impl TurmoilRun {
         let stores = self.recover(Rc::clone(&load));
         let history = self.access.history.take();
         history.0.iter().for_each(|operation| self.trace.text(&format!("{operation:?}")));
+        self.timeline.operations.clone_from(&history.0);
         load.check(history, stores, !knobs.retention.is_zero())
     }
 
@@ -152,6 +154,7 @@ impl TurmoilRun {
         // The record of faults is all that an action changes here.
         let effect = access.monitor.borrow_mut().on_action(access.now(), &resolved);
         access.monitor.borrow_mut().on_effect(access.now(), &resolved, effect);
+        self.timeline.actions.push((access.now(), resolved));
         self.apply_faults();
     }
 

@@ -136,9 +136,13 @@ impl SharedArchive {
 
     /// Only the sizes of objects depend on it, so no event shows it.
     fn film_compression(&self, at: usize, env: &mut Environment) {
-        let count = self.store.compressed.len();
+        let (now, count) = (env.now(), self.store.compressed.len());
         if let Some(timeline) = env.timeline().filter(|_| count > 0) {
-            timeline.log_lines.push((at, format!("the archive has {count} compressed objects")));
+            timeline.log_lines.push((
+                now,
+                at,
+                format!("the archive has {count} compressed objects"),
+            ));
         }
     }
 

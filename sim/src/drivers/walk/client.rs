@@ -99,6 +99,7 @@ impl Clients {
         let open = env.monitor_mut().begin_call(CallKind::of(&call), now);
         let (operation, deadline) =
             (self.history.begin(client, call, now), now.after(env.knobs().timeout));
+        env.monitor_mut().identify_call(&open, operation);
         self.pending.insert(operation, PendingOperation { call: open, member, deadline });
         let takes = self.client_delay(client, env);
         env.schedule_after(takes, WalkEvent::Request { client, operation, member });

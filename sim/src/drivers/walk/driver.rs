@@ -119,6 +119,7 @@ impl Walk {
     ) -> Result<(), Violation> {
         let Walk { env, members, bus, clients, oracle, .. } = self;
         oracle.check_output(at, life, &output, clients, members, env)?;
+        super::timeline::record_clue(at, &output, env);
         match output {
             Output::Send { to, message } => bus.send(at, member_index(to), message, env),
             Output::SendState { to, state, message } => {

@@ -6,9 +6,9 @@ use super::environment::Environment;
 use super::members::Members;
 use crate::language::Scenario;
 use crate::run::{
-    Delivery, MessageContent, Report, Role, SentMessage, Timeline, Violation, panic_message,
+    Clue, Delivery, MessageContent, Report, Role, SentMessage, Timeline, Violation, panic_message,
 };
-use keel_core::NodeId;
+use keel_core::{NodeId, Output};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Runs a scenario and records its timeline, until the end or a failed assertion.
@@ -21,6 +21,7 @@ pub(crate) fn run_with_timeline(scenario: &Scenario) -> (Report, Timeline) {
     });
     let mut film = world.env.timeline().map(std::mem::take).unwrap_or_default();
     film.operations = world.clients.into_history().0;
+    world.env.monitor().add_to(&mut film, world.env.now());
     (report, film)
 }
 
@@ -38,6 +39,14 @@ pub(super) fn record_states(members: &Members, env: &mut Environment) {
             Some(status) => Role::Follows(status.leader),
         };
         film.record_state(now, member, role, status.map(|status| (status.term.0, status.commit.0)));
+    }
+}
+
+/// Records what an output says about its member's role.
+pub(super) fn record_clue(member: usize, output: &Output, env: &mut Environment) {
+    let now = env.now();
+    if let Some(film) = env.timeline() {
+        film.clues.extend(Clue::of_output(output).map(|clue| (now, member, clue)));
     }
 }
 

@@ -186,7 +186,7 @@ impl RunContext {
     /// Adds lines of a server's log to the timeline, if one is recorded.
     pub(super) fn film_log(&self, member: usize, text: &str) {
         if self.has_timeline() {
-            let lines = text.lines().map(|line| (member, line.to_owned()));
+            let lines = text.lines().map(|line| (self.now.get(), member, line.to_owned()));
             self.recorded_timeline.borrow_mut().log_lines.extend(lines);
         }
     }
@@ -234,6 +234,9 @@ impl RunContext {
     pub(super) fn film(&self) -> Timeline {
         let mut film = self.recorded_timeline.take();
         film.operations = self.history.take().0;
+        if self.has_timeline() {
+            self.monitor.borrow().add_to(&mut film, self.now.get());
+        }
         film
     }
 

@@ -17,8 +17,8 @@ mod sick_member;
 
 use crate::language::{Action, Knobs, Level, Objective, Scenario};
 use crate::machine::faults::{Faults, ResolvedAction};
-use crate::run::Violation;
 use crate::run::history::Call;
+use crate::run::{Violation, is_served};
 use effects::{Cue, Effect, Effects};
 use keel_core::Instant;
 use std::collections::BTreeSet;
@@ -55,6 +55,8 @@ impl CallKind {
 #[derive(Clone, Copy, Debug)]
 struct CallRecord {
     kind: CallKind,
+    /// Its number in the history, if that has it.
+    operation: Option<usize>,
     /// The member to which the client sent it last, if that is known.
     member: Option<usize>,
     /// When it was due.
@@ -68,18 +70,8 @@ struct CallRecord {
 pub(crate) struct OpenCall(Option<usize>);
 
 impl CallRecord {
-    /// An error about the request itself, such as "lease not found", is an answer, too.
     fn is_served(&self) -> bool {
-        use Code::{FailedPrecondition, InvalidArgument, NotFound, OutOfRange, PermissionDenied};
-        matches!(
-            self.code,
-            Code::Ok
-                | NotFound
-                | OutOfRange
-                | FailedPrecondition
-                | InvalidArgument
-                | PermissionDenied
-        )
+        is_served(self.code)
     }
 }
 
@@ -186,9 +178,23 @@ impl Monitor {
             return OpenCall(None);
         }
         let (ended, code) = (due.after(self.knobs.timeout), Code::DeadlineExceeded);
-        self.calls.push(CallRecord { kind, member: None, begun: due, ended, code });
+        self.calls.push(CallRecord {
+            kind,
+            operation: None,
+            member: None,
+            begun: due,
+            ended,
+            code,
+        });
         self.open_calls += 1;
         OpenCall(Some(self.calls.len() - 1))
+    }
+
+    /// Tells which operation of the history a call is.
+    pub(crate) fn identify_call(&mut self, call: &OpenCall, operation: usize) {
+        if let OpenCall(Some(number)) = call {
+            self.calls[*number].operation = Some(operation);
+        }
     }
 
     /// Ends a call that was last sent to `member`, with `DeadlineExceeded` if the client has given up.

@@ -152,6 +152,16 @@ fn linearizability_violation(why: String, operation: &Operation) -> Violation {
     Violation::new("linearizable", format!("{why}: {operation:?}"))
 }
 
+/// The number of the operation that a violation of this check quotes.
+pub(crate) fn accused(violation: &Violation, operations: &[Operation]) -> Option<usize> {
+    let (_, begun) = violation.what.rsplit_once(" begun: ")?;
+    // The time is cheaper to compare than a value.
+    operations.iter().position(|it| {
+        begun.starts_with(&format!("{:?}", it.begun))
+            && violation.what.ends_with(&format!("{it:?}"))
+    })
+}
+
 /// A key's value at a revision, and the revision that wrote it.
 fn seen_at<'a>(versions: &Versions<'a>, key: &str, revision: i64) -> Option<(&'a str, i64)> {
     let (at, value) = versions.get(key)?.range(..=revision).next_back()?;

@@ -1,13 +1,37 @@
 //! How long the faults of a run last. The record of faults decides what ends which, so the page needs
 //! to know no action.
 
+use super::model::{ShownFault, micros};
 use crate::language::Action;
 use crate::machine::faults::{Faults, MemberFaults, ResolvedAction};
+use crate::run::Timeline;
 use keel_core::Instant;
+
+/// An action lasts while its fault is in force, or until its request is answered.
+pub(super) fn of_actions(timeline: &Timeline) -> Vec<ShownFault> {
+    let named = timeline.actions.iter().flat_map(|(_, it)| it.these.iter().chain(&it.those));
+    let machines = named.max().map_or(0, |last| last + 1);
+    let fault = |(number, (at, resolved)): (usize, &(Instant, ResolvedAction))| {
+        let end = answer(timeline, *at, resolved)
+            .or_else(|| end_of_first(&timeline.actions[number..], machines, timeline.quiet))
+            .unwrap_or(timeline.end);
+        ShownFault { time: micros(*at)..micros(end.max(*at)), text: resolved.to_string() }
+    };
+    timeline.actions.iter().enumerate().map(fault).collect()
+}
+
+/// When the last of the members has answered that were asked at this time.
+fn answer(timeline: &Timeline, asked: Instant, resolved: &ResolvedAction) -> Option<Instant> {
+    let later = &timeline.answers[timeline.answers.partition_point(|(at, ..)| *at < asked)..];
+    let answers = || later.iter().filter(|(.., action)| *action == resolved.action);
+    let of_member = |member: &usize| answers().find(|(_, by, _)| by == member);
+    let each = resolved.these.iter().filter_map(of_member);
+    each.chain(answers().next().filter(|_| resolved.these.is_empty())).map(|(at, ..)| *at).max()
+}
 
 /// When the first of these actions ceases to matter: from then on the faults are the same with and
 /// without it. All faults that can end do so at `quiet`. `None` if it lasts to the end of the run.
-pub(super) fn end_of_first(
+fn end_of_first(
     actions: &[(Instant, ResolvedAction)],
     machines: usize,
     quiet: Option<Instant>,

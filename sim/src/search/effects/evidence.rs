@@ -41,7 +41,7 @@ impl Observation {
         let is_caused = |event: &String| !actions.iter().any(|action| event.ends_with(action));
         let reached = CoveragePoint::ALL.into_iter().filter(|it| reached_points.times(*it) > 0);
         let reached = reached.map(|point| format!("reached {point}"));
-        let logs = timeline.log_lines.iter().map(|(at, line)| format!("{}: {line}", name(*at)));
+        let logs = timeline.log_lines.iter().map(|(_, at, line)| format!("{}: {line}", name(*at)));
         Observation {
             violation: violation.map(|it| it.to_string()),
             figures: BTreeMap::from([

@@ -1,18 +1,19 @@
 //! The recordings of a cluster's members on one timeline.
 //!
 //! ```text
-//!   each process ─► replay ─► observer ─► Lane of its member ─► facts: sends meet their arrivals ─► page
+//!   each process ─► replay ─► observer ─► Lane of its member ─► merge: sends meet their arrivals ─► model
 //! ```
 
-mod facts;
 mod lane;
+mod merge;
 mod observer;
 mod words;
 
+use super::model::Micros;
 use crate::page::recording::{Recording, Until, replay_recording};
 use jiff::Timestamp;
 use keel_core::{Instant, NodeId};
-use lane::{Lane, Micros};
+use lane::Lane;
 use observer::LaneObserver;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -80,7 +81,7 @@ impl Incident {
     /// Builds the page.
     #[must_use]
     pub fn page(&self) -> String {
-        super::fill_page(&facts::facts(self))
+        super::html(merge::page_model(self))
     }
 
     fn add(&mut self, process: &Recording, options: &IncidentOptions) -> Result<(), String> {

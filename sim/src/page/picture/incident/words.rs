@@ -1,14 +1,13 @@
 //! Describes what a recorded member did. Each text names the fields that it shows, and none prints a
 //! whole request or response: so no password, hash or token can reach the page.
 
+use crate::page::picture::words::{self, text};
 use crate::page::recording::ReplayEnd;
 use keel_core::command::{Command, Keys, Op, Put, Refusal, Reply};
 use keel_core::raft::ChangeStep;
 use keel_core::{Input, LeaseId, Note, Order, Ticket};
 use keel_wire::messages::refusal::status;
 
-/// The most bytes that are shown of a key or a value.
-const BYTES_SHOWN: usize = 120;
 /// The most operations that are shown of a branch of a transaction.
 const OPERATIONS_SHOWN: usize = 2;
 
@@ -66,7 +65,7 @@ fn branch(operations: &[Op], show_values: bool) -> String {
 }
 
 fn put(Put { key, value, lease, .. }: &Put, show_values: bool) -> String {
-    let value = if show_values { text(value) } else { format!("({} bytes)", value.len()) };
+    let value = words::value(value, show_values);
     match *lease {
         LeaseId::NONE => format!("put {} = {value}", text(key)),
         LeaseId(lease) => format!("put {} = {value}, lease {lease:016x}", text(key)),
@@ -82,14 +81,9 @@ fn keys(keys: &Keys) -> String {
     }
 }
 
-fn text(bytes: &[u8]) -> String {
-    let more = if bytes.len() > BYTES_SHOWN { "..." } else { "" };
-    format!("{}{more}", bytes[..bytes.len().min(BYTES_SHOWN)].escape_ascii())
-}
-
 /// A response, or the error that the client saw.
-pub(super) fn result(reply: &Result<Reply, Refusal>) -> Result<String, String> {
-    Ok(match reply {
+pub(super) fn result(reply: &Result<Reply, Refusal>) -> String {
+    match reply {
         Ok(Reply::Put(put)) => format!("done at revision {}", put.revision),
         Ok(Reply::Delete(it)) => format!("deleted {} at revision {}", it.deleted, it.revision),
         Ok(Reply::Txn(txn)) => {
@@ -98,19 +92,12 @@ pub(super) fn result(reply: &Result<Reply, Refusal>) -> Result<String, String> {
         }
         Ok(Reply::Point(view)) => format!("done at revision {}", view.kv.revision()),
         Ok(_) => String::from("done"),
-        Err(refusal) => return Err(format!("refused: {}", status(*refusal).message())),
-    })
+        Err(refusal) => format!("refused: {}", status(*refusal).message()),
+    }
 }
 
 pub(super) fn note(note: &Note) -> Option<String> {
     Some(match note {
-        Note::BecameCandidate { term } => format!("campaigns in term {}", term.0),
-        Note::BecameLeader { term } => format!("leads in term {}", term.0),
-        Note::LeaderGone { leader } => format!("finds that the process of leader {leader} ended"),
-        Note::DiskStalls { heir } => format!("hands over to {heir}, since its disk stalls"),
-        Note::ReplicationSlow { heir } => {
-            format!("hands over to {heir}, since it replicates slowly")
-        }
         Note::LeaseExpired { lease } => format!("lets lease {:016x} expire", lease.0),
         Note::CompactionScheduled { revision } => format!("compacts at revision {revision}"),
         Note::AlarmRaised { member, kind } => format!("raises the alarm {kind:?} of {member}"),
@@ -128,9 +115,11 @@ pub(super) fn note(note: &Note) -> Option<String> {
 pub(super) fn ending(end: &ReplayEnd, is_at_rest: bool, show_values: bool) -> Option<String> {
     Some(String::from(match end {
         ReplayEnd::Reached => return None,
-        ReplayEnd::Complete if is_at_rest => "stops",
-        ReplayEnd::Complete => "is recorded no further: killed, or its files end here",
-        ReplayEnd::Diverged(_) | ReplayEnd::Panic { went_on: true, .. } => "diverges in the replay",
+        ReplayEnd::Complete if is_at_rest => "it stopped",
+        ReplayEnd::Complete => "it was killed, or its recording ends here",
+        ReplayEnd::Diverged(_) | ReplayEnd::Panic { went_on: true, .. } => {
+            "its replay diverges here"
+        }
         ReplayEnd::Panic { replayed: panic, .. } | ReplayEnd::Elsewhere { recorded: panic } => {
             // The first line is the place in the source.
             let place = panic.lines().next().unwrap_or_default().trim_end_matches(':');
