@@ -146,7 +146,10 @@ impl Tuning {
         let (mut values, gates) = (self.values.clone(), flag!("feature-gates"));
         values.extend(later.values.clone());
         if let Some((before, after)) = self.value(gates).zip(later.value(gates)) {
-            values.insert(gates, format!("{before},{after}"));
+            let pairs = before.split(',').chain(after.split(','));
+            let last_values = BTreeMap::from_iter(pairs.filter_map(|pair| pair.split_once('=')));
+            let pairs = last_values.iter().map(|(gate, is_on)| format!("{gate}={is_on}"));
+            values.insert(gates, Vec::from_iter(pairs).join(","));
         }
         let new = later.ignored.iter().filter(|name| !self.ignored.contains(name));
         Tuning { values, ignored: self.ignored.iter().chain(new).cloned().collect() }

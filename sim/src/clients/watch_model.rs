@@ -14,26 +14,31 @@ pub(crate) struct WatchModel {
     pub(crate) current_watch: ObservedWatch,
     /// Earlier watches.
     pub(crate) earlier_watches: Vec<ObservedWatch>,
+    /// The revision of the run's first change.
+    first: i64,
 }
 
 impl WatchModel {
-    pub(crate) fn new(seed: u64, number: u64) -> WatchModel {
+    /// A watcher of members that start at revision `initial`.
+    pub(crate) fn new(seed: u64, number: u64, initial: i64) -> WatchModel {
+        let first = initial + 1;
         let mut random = Random::stream(seed, &format!("watcher {number}"));
         // The first watcher watches all keys from the beginning.
         let seen = match number {
-            0 => ObservedWatch::starting_at(2, WatchRequest::all()),
+            0 => ObservedWatch::starting_at(first, WatchRequest::all()),
             _ => ObservedWatch::starting_at(
-                random.between(2, 40).cast_signed(),
+                first + random.below(39).cast_signed(),
                 random_request(&mut random),
             ),
         };
-        WatchModel { random, current_watch: seen, earlier_watches: Vec::new() }
+        WatchModel { random, current_watch: seen, earlier_watches: Vec::new(), first }
     }
 
     /// Starts another watch, at a revision that may be compacted or in the future.
     pub(crate) fn start_new_watch(&mut self) {
         let from = self.current_watch.received_up_to + 30 - self.random.below(60).cast_signed();
-        let anew = ObservedWatch::starting_at(from.max(2), random_request(&mut self.random));
+        let anew =
+            ObservedWatch::starting_at(from.max(self.first), random_request(&mut self.random));
         self.earlier_watches.push(std::mem::replace(&mut self.current_watch, anew));
     }
 

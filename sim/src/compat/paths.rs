@@ -81,7 +81,7 @@ pub mod scenario {
     pub use crate::compat::{ScenarioResult, run_scenario};
     pub use crate::language::{
         Action, Expect, Hosts, Knobs, Level, Objective, Platform, Rights, Scenario, ScenarioError,
-        ScenarioFile, Share, Size, Span, Target, reference,
+        ScenarioFile, Share, Size, Span, Target, internal_reference, reference,
     };
 }
 

@@ -1,10 +1,10 @@
 //! The actions of a scenario. One table gives the type, the parser, the printer and the reference.
 
-use super::Knobs;
 use super::platform::{
     AUTOPILOT, CORE, Drivers, EVERYWHERE, LEVELS, PRIMITIVE, REAL, SIMULATED, TURMOIL, WORLD,
 };
 use super::value::{Hosts, Rights, Share, Size, Target, Value, unknown};
+use super::{Knobs, Tuning};
 use std::fmt;
 use std::time::Duration;
 
@@ -78,12 +78,16 @@ actions! {
     PowerOff(these: Target) = "power-off _", on SIMULATED;
     /// Start the process, unless it runs.
     Start(these: Target) = "start _", on EVERYWHERE;
+    /// Do `stop`, and `start` as soon as the process has ended.
+    Restart(these: Target) = "restart _", on WORLD | REAL;
+    /// Do `restart`. These flags override the members' others from now on.
+    RestartWith(these: Target, flags: Tuning) = "restart _ with _", on WORLD | REAL;
     /// Suspend the process for this time.
     Pause(these: Target, time: Duration) = "pause _ _", on LEVELS | REAL;
     /// Let the process run only for the first duration of each period, as a CPU limit does.
     ThrottleCpu(these: Target, runs: Duration, period: Duration) =
         "throttle-cpu _ _ of _", on LEVELS | REAL;
-    /// End `throttle-cpu`. On the level `core`, the period in progress still runs out.
+    /// End `throttle-cpu`.
     UnthrottleCpu(these: Target) = "unthrottle-cpu _", on LEVELS | REAL;
     /// Kill the next leader, this long after its election.
     KillNextLeader(after: Duration) = "kill-next-leader _" | "strike _", on CORE | WORLD;
@@ -146,13 +150,13 @@ actions! {
     IgnoreSyncs(these: Target) = "ignore-syncs _" | "lie _", on CORE | WORLD;
     /// Flip a bit on the disk before the next start. The member then repairs itself from the others.
     Corrupt(these: Target) = "corrupt _" | "rot _", on CORE | WORLD;
-    /// Flip a bit on the disk at once. On the level `core`, nothing repairs it.
+    /// Flip a bit on the disk at once.
     CorruptNow(these: Target) = "corrupt-now _" | "spoil _", on CORE | WORLD;
     /// Flip a bit in each state file on the device, while the page cache keeps the intact data.
     CorruptStateFiles(these: Target) = "corrupt-state-files _", on WORLD;
     /// Flip a bit in the next full chunk of keys that the member stores, also in the page cache.
     CorruptChunk(these: Target) = "corrupt-chunk _", on WORLD;
-    /// Kill the process and empty its disk. On the level `core`, nothing repairs it.
+    /// Kill the process and empty its disk.
     WipeDisk(these: Target) = "wipe-disk _" | "forget _", on LEVELS | PRIMITIVE | REAL;
     /// Copy the disk, for `revert-disk`.
     CopyDisk(these: Target) = "copy-disk _" | "keep _", on LEVELS | PRIMITIVE;
@@ -172,6 +176,8 @@ actions! {
     Compact = "compact", on CORE | WORLD | REAL;
     /// Defragment these members.
     Defragment(these: Target) = "defragment _", on CORE | WORLD | REAL;
+    /// Clear all alarms, as `etcdctl alarm disarm` does.
+    Disarm = "disarm", on WORLD | REAL;
     /// Add this spare member as a voter, and start it.
     Add(this: Target) = "add _", on CORE | WORLD | REAL;
     /// Add this spare member as a learner, and start it.

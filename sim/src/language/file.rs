@@ -41,7 +41,8 @@ impl ScenarioFile {
             return Err(format!("{name}: it is UTF-16, or no text: save it as UTF-8"));
         }
         // Comments may be in any encoding.
-        let file = ScenarioFile::parse(&String::from_utf8_lossy(&bytes), platform);
+        let (text, dir) = (String::from_utf8_lossy(&bytes), path.parent().unwrap_or(path));
+        let file = ScenarioFile::parse_in(dir, &[], &text, platform);
         let file = file.map_err(|error| format!("{name}: {error}"))?;
         // A failed `shrink >FILE` leaves such a file, which must not pass.
         if file.script.is_empty() {
@@ -63,6 +64,16 @@ impl ScenarioFile {
         text: &str,
         platform: Option<Platform>,
     ) -> Result<ScenarioFile, ScenarioError> {
+        ScenarioFile::parse_in(Path::new(""), implied, text, platform)
+    }
+
+    /// The paths in the text are relative to `dir`.
+    fn parse_in(
+        dir: &Path,
+        implied: &[&str],
+        text: &str,
+        platform: Option<Platform>,
+    ) -> Result<ScenarioFile, ScenarioError> {
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         let text: String =
             text.trim_end().lines().flat_map(|line| [line.trim_end(), "\n"]).collect();
@@ -74,7 +85,7 @@ impl ScenarioFile {
         let is_released = events.is_some() && !script.lines().any(is_level);
         let is_simulated = platform != Some(Platform::Real);
         let implied = if is_released && is_simulated { RELEASED_DEFAULTS } else { implied };
-        let scenario = Scenario::parse_script(script, implied, platform)?;
+        let scenario = Scenario::parse_script(dir, script, implied, platform)?;
         let is_statement = |line: &str| {
             line.starts_with("at ") || line.starts_with("expect ") || Scenario::is_statement(line)
         };

@@ -12,6 +12,7 @@ use std::time::Duration;
 /// The resolution of tokio's timers.
 const THINK_MIN: Duration = Duration::from_millis(1);
 const CALLS_MAX: u128 = 5_000_000;
+const SLOW_BYTES_PER_SECOND: u64 = 4 << 20;
 
 /// How one knob is written.
 pub(crate) struct KnobSyntax {
@@ -83,6 +84,8 @@ knobs! {
     "tie-breakers", tie_breakers: u64 as u64 = 0, in 0..=32, on EVERYWHERE;
     /// Whether membership changes that could cost the quorum are refused: 0 or 1.
     "strict", strict: u64 as u64 = 1, on LEVELS | PRIMITIVE | REAL;
+    /// The size of a generated store that the members start from, with a key for each KiB.
+    "store-size", store_size: u64 as Size = 0, in 0..=1 << 40, on WORLD | REAL;
     /// Number of clients that read and write. Each call goes to a random member.
     "clients", clients: u64 as u64 = 3, in 0..=10_000, on CORE | WORLD | TURMOIL | REAL;
     /// Whether each client and session knows only one member, as an API server under kubeadm does: 0 or 1.
@@ -113,6 +116,9 @@ knobs! {
     /// Timeout of a client's request.
     "timeout" | "patience", timeout: Duration as Duration = secs(3),
         in millis(1)..=secs(86_400), on EVERYWHERE;
+    /// After this much silence clients and sessions ping their member, and after as much again they leave it. With
+    /// zero they never do, as Go's client by default.
+    "keepalive", keepalive: Duration as Duration = Duration::ZERO, on WORLD | REAL;
     /// Share of operations without a response that their client retries.
     "retries", retries: u64 as PerMille = 0, on CORE | WORLD | TURMOIL | REAL;
     /// Share of operations that only read.
@@ -202,14 +208,14 @@ knobs! {
     "quota", quota: u64 as Size = 0, on CORE | WORLD | TURMOIL | REAL;
     /// Share of starts with `--compact-at-quota`.
     "compact-at-quota", compact_at_quota: u64 as PerMille = 0, on CORE;
-    /// A member's memory budget; zero means none in the core, and the default in a server.
+    /// A member's memory budget; zero means the default, and no limit on the bare cores.
     "memory", memory: u64 as Size = 0, on EVERYWHERE;
     /// The history that periodic auto-compaction keeps; zero means that there is none.
     "retention", retention: Duration as Duration = Duration::ZERO, on EVERYWHERE;
     /// The time to live of clients' leases. Those above five minutes get lease checkpoints.
     "lease-ttl", lease_ttl: Duration as Duration = secs(3), on CORE | WORLD | TURMOIL | REAL;
     /// Share of starts in which a member has other flags.
-    "flags", flags: u64 as PerMille = 0, on LEVELS | PRIMITIVE;
+    "varied-flags" | "flags", flags: u64 as PerMille = 0, on LEVELS | PRIMITIVE;
     /// Number of shards of each whole server.
     "shards", shards: u64 as u64 = 1, in 1..=64, on WORLD | AUTOPILOT | PRIMITIVE | REAL;
     /// Duration of the run. Once its last calls have ended, all faults end, and the cluster must recover.
@@ -295,6 +301,11 @@ impl Knobs {
 
     pub(crate) fn election_timeout(&self) -> Duration {
         self.tick * 10
+    }
+
+    /// The time that a slow machine needs to go through the store that the members start from.
+    pub(crate) fn time_for_store(&self) -> Duration {
+        secs(self.store_size / SLOW_BYTES_PER_SECOND)
     }
 
     /// The number of initial and spare members.

@@ -4,26 +4,32 @@ mod action;
 mod coverage_point;
 mod expectation;
 mod file;
+mod flags;
 mod knobs;
 mod parse;
 mod platform;
 mod reference;
+mod repetition;
+mod snapshot;
 mod value;
+mod words;
 
 pub use action::Action;
 pub use coverage_point::CoveragePoint;
 pub use expectation::{Expect, Objective};
 pub use file::ScenarioFile;
+pub(crate) use flags::Tuning;
 pub(crate) use knobs::KNOBS;
 pub use knobs::Knobs;
 pub(crate) use parse::RELEASED_DEFAULTS;
 pub use parse::{ScenarioError, mutant_named};
 pub use platform::{Level, Platform};
 pub(crate) use reference::abilities;
-pub use reference::reference;
+pub use reference::{internal_reference, reference};
 pub use value::{Hosts, Rights, Share, Size, Span, Target};
 
 use keel_core::mutant::Mutation;
+use snapshot::SnapshotFile;
 use std::fmt;
 use std::time::Duration;
 
@@ -37,6 +43,12 @@ pub struct Scenario {
     pub level: Level,
     /// The parameters.
     pub knobs: Knobs,
+    /// What the members start from, unless they are empty or have a generated store.
+    pub(crate) snapshot: Option<SnapshotFile>,
+    /// The flags of each member's first start. They override the knobs.
+    pub(crate) flags: Tuning,
+    /// How the members' copies differ from the snapshot.
+    pub(crate) notes_on_snapshot: Vec<String>,
     /// The actions, in the order of their times.
     pub actions: Vec<(Duration, Action)>,
     /// Coverage points that the run must reach. Otherwise it does not test what it was written for.
@@ -57,12 +69,29 @@ impl Scenario {
             why: Vec::new(),
             level: Level::Core,
             knobs,
+            snapshot: None,
+            flags: Tuning::default(),
+            notes_on_snapshot: Vec::new(),
             actions: Vec::new(),
             reach: Vec::new(),
             guards: None,
             objectives: Vec::new(),
             expect: Expect::Ok,
         }
+    }
+
+    /// A sentence for each part of its snapshot and its flags that the members go without.
+    #[must_use]
+    pub fn notes(&self) -> Vec<String> {
+        let all = self.all_flags().fold(Tuning::default(), |all, later| all.then(later));
+        let ignored = Some(all.ignored().join(", ")).filter(|names| !names.is_empty());
+        let ignored = ignored.map(|names| format!("ignored: {names}"));
+        self.notes_on_snapshot.iter().cloned().chain(ignored).collect()
+    }
+
+    /// The size of the store that its members start from.
+    pub(crate) fn store_bytes(&self) -> u64 {
+        self.snapshot.as_ref().map_or(self.knobs.store_size, |file| file.bytes)
     }
 
     /// Whether its members have `--self-repair`, which production leaves off: without it, one whose files are lost or
@@ -98,6 +127,12 @@ impl fmt::Display for Scenario {
             writeln!(f, "# {line}")?;
         }
         write!(f, "level {}\n{}", self.level.name(), self.knobs)?;
+        if let Some(file) = &self.snapshot {
+            writeln!(f, "snapshot {}", words::quoted(&file.path.to_string_lossy()))?;
+        }
+        if !self.flags.is_empty() {
+            writeln!(f, "flags {}", self.flags)?;
+        }
         for (at, action) in &self.actions {
             writeln!(f, "at {} {action}", Span(*at))?;
         }

@@ -2,13 +2,18 @@
 
 use super::expectation::MEASURING;
 use super::knobs::KnobSyntax;
-use super::platform::{Drivers, REAL, check_support};
+use super::platform::{Drivers, REAL, WORLD, check_support};
+use super::repetition::Repetition;
+use super::snapshot::SnapshotFile;
 use super::value::{Value, unknown};
+use super::words::words_after;
 use super::{
     Action, Expect, KNOBS, Knobs, Level, Objective, Platform, Scenario, ScenarioFile, Span, Target,
+    Tuning,
 };
 use crate::language::CoveragePoint;
 use keel_core::mutant::Mutation;
+use std::path::Path;
 use std::time::Duration;
 use thiserror::Error;
 
@@ -27,6 +32,9 @@ pub struct ScenarioError {
 enum Statement {
     Knob(&'static KnobSyntax),
     Action(Duration, Action),
+    Repeated(Repetition, Action),
+    Snapshot,
+    Flags,
     Objective(Objective),
     Level,
     Other,
@@ -37,6 +45,12 @@ type Numbered = (usize, Statement);
 
 /// The lines that a scenario of version 0.5.0 or earlier had without saying so.
 pub(crate) const RELEASED_DEFAULTS: &[&str] = &["level core", "miniature 1"];
+
+/// The drivers whose members take a snapshot and flags.
+pub(super) const WITH_USERS_FILES: Drivers = WORLD | REAL;
+
+/// The most that the stores of all simulated members may have together, since their disks are in memory.
+const SIMULATED_BYTES_MAX: u64 = 1 << 30;
 
 impl Scenario {
     /// Parses a scenario for the level that it names. Without one it runs on whole servers, unless only another
@@ -60,14 +74,15 @@ impl Scenario {
 
     /// Parses the part of a file before its events, as if it began with the `implied` lines.
     pub(super) fn parse_script(
+        dir: &Path,
         script: &str,
         implied: &[&str],
         platform: Option<Platform>,
     ) -> Result<Scenario, ScenarioError> {
         let lines = || implied.iter().map(|text| (0, *text)).chain((1..).zip(script.lines()));
-        let (mut scenario, mut statements) = Scenario::read(lines(), Knobs::default())?;
+        let (mut scenario, mut statements) = Scenario::read(dir, lines(), Knobs::default())?;
         if scenario.knobs.is_miniature() {
-            (scenario, statements) = Scenario::read(lines(), Knobs::miniature())?;
+            (scenario, statements) = Scenario::read(dir, lines(), Knobs::miniature())?;
         }
         let names_level = statements.iter().any(|(_, it)| matches!(it, Statement::Level));
         match platform {
@@ -78,23 +93,46 @@ impl Scenario {
         }
         let driver =
             platform.unwrap_or(Platform::Simulator(scenario.level)).driver(&scenario.knobs);
-        for (line, statement) in statements {
-            scenario.check(&statement, driver).map_err(|why| ScenarioError { line, why })?;
+        for &(line, ref statement) in &statements {
+            scenario.check(statement, driver).map_err(|why| ScenarioError { line, why })?;
+        }
+        // This reads the whole file, so every other mistake shows first.
+        let named = statements.iter().rfind(|(_, it)| matches!(it, Statement::Snapshot));
+        if let Some((file, &(line, _))) = scenario.snapshot.as_ref().zip(named) {
+            scenario.notes_on_snapshot =
+                file.inspect().map_err(|why| ScenarioError { line, why })?;
         }
         Ok(scenario)
     }
 
     fn read<'a>(
+        dir: &Path,
         lines: impl Iterator<Item = (usize, &'a str)>,
         defaults: Knobs,
     ) -> Result<(Scenario, Vec<Numbered>), ScenarioError> {
         let (mut scenario, mut statements) = (Scenario::without_actions(defaults), Vec::new());
         for (line, text) in lines {
-            let statement = scenario.add_line(text).map_err(|why| ScenarioError { line, why })?;
-            statements.push((line, statement));
+            let statement = scenario.add_line(dir, text);
+            statements.push((line, statement.map_err(|why| ScenarioError { line, why })?));
+        }
+        for &(line, ref statement) in &statements {
+            scenario.add_actions(statement).map_err(|why| ScenarioError { line, why })?;
         }
         scenario.actions.sort_by_key(|(at, _)| *at);
         Ok((scenario, statements))
+    }
+
+    /// The times of a repeated action depend on `run`, which any line may set.
+    fn add_actions(&mut self, statement: &Statement) -> Result<(), String> {
+        match statement {
+            Statement::Action(at, action) => self.actions.push((*at, action.clone())),
+            Statement::Repeated(repetition, action) => {
+                let times = repetition.times(self.knobs.run)?;
+                self.actions.extend(times.map(|at| (at, action.clone())));
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     /// Takes the level that gets furthest through the lines, so that a refusal names the first line that fits none.
@@ -123,27 +161,46 @@ impl Scenario {
         lacking.for_each(|knob| knob.reset(&mut self.knobs));
         self.actions.retain(|(_, action)| action.drivers() & driver != 0);
         self.objectives.retain(|_| MEASURING & driver != 0);
+        if WITH_USERS_FILES & driver == 0 {
+            (self.snapshot, self.flags, self.notes_on_snapshot) = Default::default();
+        }
         self
     }
 
     /// Whether a line is a valid part of a scenario, and neither blank nor a comment.
     pub(super) fn is_statement(line: &str) -> bool {
         line.trim_start().starts_with(char::is_alphabetic)
-            && Scenario::without_actions(Knobs::default()).add_line(line).is_ok()
+            && Scenario::without_actions(Knobs::default()).add_line(Path::new(""), line).is_ok()
     }
 
-    fn add_line(&mut self, line: &str) -> Result<Statement, String> {
+    fn add_line(&mut self, dir: &Path, line: &str) -> Result<Statement, String> {
         if let Some(comment) = line.trim().strip_prefix('#') {
             self.why.push(comment.trim().to_owned());
         }
         let code = line.split('#').next().unwrap_or_default().to_lowercase();
-        match code.split_whitespace().collect::<Vec<_>>()[..] {
+        let words = Vec::from_iter(code.split_whitespace());
+        let action = |action: &[&str]| parse_action(action, dir, line, words.len() - action.len());
+        match words[..] {
             [] => {}
-            ["at", at, ref action @ ..] => {
-                let (at, action) = (Value::parse(at)?, Action::parse(action)?);
-                self.actions.push((at, action.clone()));
-                return Ok(Statement::Action(at, action));
+            ["at", at, ref rest @ ..] => {
+                return Ok(Statement::Action(Value::parse(at)?, action(rest)?));
             }
+            ["every", ref rest @ ..] => {
+                let (repetition, rest) = Repetition::parse(rest)?;
+                return Ok(Statement::Repeated(repetition, action(rest)?));
+            }
+            ["snapshot", _, ..] => {
+                let path = words_after(1, line)?.join(" ");
+                self.snapshot = Some(SnapshotFile::at(&dir.join(path))?);
+                return Ok(Statement::Snapshot);
+            }
+            // With a share, it is the released name of `varied-flags`.
+            ["flags", first, ..] if !first.starts_with(|it: char| it.is_ascii_digit()) => {
+                self.flags = self.flags.then(&Tuning::read_in(dir, &words_after(1, line)?)?);
+                return Ok(Statement::Flags);
+            }
+            ["snapshot"] => return Err(String::from("write `snapshot PATH`")),
+            ["flags"] => return Err(String::from("write `flags --name=value`")),
             ["level", name] => {
                 self.level = Level::named(name)?;
                 return Ok(Statement::Level);
@@ -161,7 +218,10 @@ impl Scenario {
             [word @ ("level" | "reach" | "guards"), ..] => {
                 return Err(format!("write `{word} NAME`"));
             }
-            ref words if Action::parse(words).is_ok() => {
+            [first, ..] if first.starts_with('-') => {
+                return Err(String::from("a line of flags begins with `flags`"));
+            }
+            ref words if action(words).is_ok() => {
                 return Err(format!("an action needs a time: write `at 3s {}`", words.join(" ")));
             }
             [name, ref values @ ..] => return self.add_knob(name, values).map(Statement::Knob),
@@ -171,7 +231,8 @@ impl Scenario {
 
     fn add_knob(&mut self, name: &str, values: &[&str]) -> Result<&'static KnobSyntax, String> {
         let knob = KnobSyntax::named(name).map_err(|_| {
-            let keywords = ["at", "expect", "level", "reach", "guards"];
+            let keywords =
+                ["at", "every", "expect", "flags", "snapshot", "level", "reach", "guards"];
             unknown(
                 "a knob or keyword",
                 name,
@@ -188,6 +249,13 @@ impl Scenario {
         self.check_driver(statement, driver)?;
         match statement {
             Statement::Action(at, action) => self.check_action(*at, action),
+            Statement::Repeated(repetition, action) => {
+                let last = repetition.times(self.knobs.run)?.last();
+                self.check_action(last.unwrap_or_default(), action)
+            }
+            Statement::Flags => self.check_flags(&self.flags),
+            Statement::Snapshot => self.check_store(driver),
+            Statement::Knob(knob) if knob.names[0] == "store-size" => self.check_store(driver),
             // On real processes, a program may replace the load.
             Statement::Knob(knob)
                 if ["clients", "think", "run"].contains(&knob.names[0]) && driver != REAL =>
@@ -224,11 +292,29 @@ impl Scenario {
             Statement::Knob(knob) if knob.is_set(&self.knobs) => {
                 check_support(knob.names[0], knob.drivers, driver)
             }
-            Statement::Action(_, action) => {
+            Statement::Action(_, action) | Statement::Repeated(_, action) => {
                 check_support(&action.to_string(), action.drivers(), driver)
             }
+            Statement::Snapshot => check_support("snapshot", WITH_USERS_FILES, driver),
+            Statement::Flags => check_support("flags", WITH_USERS_FILES, driver),
             Statement::Objective(objective) => check_support(objective.name(), MEASURING, driver),
             Statement::Knob(_) | Statement::Level | Statement::Other => Ok(()),
+        }
+    }
+
+    fn check_store(&self, driver: Drivers) -> Result<(), String> {
+        let (bytes, machines) = (self.store_bytes(), self.knobs.machines() as u64);
+        let most = SIMULATED_BYTES_MAX / machines;
+        if self.snapshot.is_some() && self.knobs.store_size > 0 {
+            Err(String::from("`snapshot` and `store-size` both give the store: keep one of them"))
+        } else if bytes > most && driver != REAL {
+            Err(format!(
+                "the store has {} MiB, and the simulator holds {} MiB for each of {machines} members: run it with `keel-sim real`",
+                bytes.div_ceil(1 << 20),
+                most >> 20
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -252,11 +338,24 @@ impl Scenario {
             Action::SetPeers(_, peers) if peers.iter().any(|host| host >= machines) => {
                 Err(format!("`members` and `spare` give only {machines} machines"))
             }
+            Action::RestartWith(_, flags) => self.check_flags(flags),
             Action::Resize(members) if *members > machines as u64 => {
                 Err(format!("`members` and `spare` give only {machines} machines"))
             }
             _ => Ok(()),
         }
+    }
+}
+
+/// Parses an action from its words in lower case, which follow `before` others in the line.
+fn parse_action(words: &[&str], dir: &Path, line: &str, before: usize) -> Result<Action, String> {
+    let ["restart", these, "with", _, ..] = words else { return Action::parse(words) };
+    let (these, flags) = (Target::parse(these)?, words_after(before + 3, line)?);
+    match Tuning::read_in(dir, &flags)? {
+        flags if flags.is_empty() => Err(format!(
+            "none of these flags passes to the members: write `restart {these}`, or see `keel-sim reference`"
+        )),
+        flags => Ok(Action::RestartWith(these, flags)),
     }
 }
 

@@ -1,24 +1,47 @@
-//! The reference of the scenario language, generated from the parser's tables.
+//! The two references of the scenario language, for users and for work on keel, generated from the parser's tables.
 
-use super::KNOBS;
-use super::action::{ACTIONS, CHANGEABLE_KNOBS};
+use super::action::{ACTIONS, ActionSyntax, CHANGEABLE_KNOBS};
 use super::expectation::{EXPECTATIONS, MEASURING};
-use super::platform::{DRIVERS, Drivers, EVERYWHERE, REAL, names};
-use crate::language::CoveragePoint;
+use super::knobs::KnobSyntax;
+use super::parse::WITH_USERS_FILES;
+use super::platform::{DRIVERS, Drivers, EVERYWHERE, REAL, WORLD, names};
+use super::{Action, CoveragePoint, KNOBS, Tuning};
+use std::collections::BTreeMap;
 
-/// All actions, expectations and knobs, as Markdown.
+/// The actions, expectations and knobs for users, as Markdown.
 #[must_use]
 pub fn reference() -> String {
+    let actions = ACTIONS.iter().filter(|it| it.is_for_users()).map(|action| {
+        let only = match (action.drivers & WORLD, action.drivers & REAL) {
+            (0, _) => "real",
+            (_, 0) => "simulated",
+            _ => "",
+        };
+        format!("{} {only} |", action.row())
+    });
     let expectations =
         EXPECTATIONS.map(|(form, meaning)| format!("| `expect {form}` | {meaning} |"));
     format!(
         include_str!("reference.md"),
-        actions = actions().join("\n"),
+        flags = code_list(Tuning::names().map(|name| format!("--{name}"))),
+        actions = lines(actions),
+        expectations = lines(expectations),
+        knobs = lines(KNOBS.iter().filter(|it| it.is_for_users()).map(KnobSyntax::row)),
+    )
+}
+
+/// The rest of the language, as Markdown.
+#[must_use]
+pub fn internal_reference() -> String {
+    let actions = ACTIONS.iter().filter(|it| !it.is_for_users());
+    let knobs = KNOBS.iter().filter(|it| !it.is_for_users());
+    format!(
+        include_str!("internal_reference.md"),
+        drivers = lines(drivers_of_users_lines()),
+        actions = lines(actions.map(|it| format!("{} {} |", it.row(), on(it.drivers)))),
         changeable = code_list(CHANGEABLE_KNOBS),
-        measuring = on(MEASURING),
-        expectations = expectations.join("\n"),
-        real_knobs = knobs(true).join("\n"),
-        simulated_knobs = knobs(false).join("\n"),
+        knobs = lines(knobs.map(|it| format!("{} {} |", it.row(), on(it.drivers)))),
+        aliases = aliases().join(", "),
         points = code_list(CoveragePoint::ALL),
     )
 }
@@ -32,26 +55,67 @@ pub(crate) fn abilities() -> impl Iterator<Item = (&'static str, &'static str)> 
     })
 }
 
-fn actions() -> Vec<String> {
-    let rows = ACTIONS.iter().map(|action| {
-        let usage = action.usage(action.spellings[0]);
-        let aliases = code_list(action.spellings[1..].iter().map(|alias| action.usage(alias)));
-        format!("| `{usage}` |{} | {} | {aliases} |", action.description, on(action.drivers))
-    });
-    rows.collect()
+impl ActionSyntax {
+    /// The playbook concerns only the simulator's own `naive` clients.
+    fn is_for_users(&self) -> bool {
+        self.drivers & (WORLD | REAL) != 0 && self.spellings != Action::Playbook.spellings()
+    }
+
+    fn row(&self) -> String {
+        format!("| `{}` |{} |", self.usage(self.spellings[0]), self.description)
+    }
 }
 
-fn knobs(are_real: bool) -> Vec<String> {
-    let rows = KNOBS.iter().filter(|knob| (knob.drivers & REAL != 0) == are_real).map(|knob| {
-        let (names, default) = (code_list(knob.names), knob.default_value());
-        let limits = (knob.limits)().join(" to ");
-        format!("| {names} | {default} |{} | {limits} | {} |", knob.description, on(knob.drivers))
-    });
-    rows.collect()
+impl KnobSyntax {
+    fn is_for_users(&self) -> bool {
+        self.drivers & REAL != 0
+    }
+
+    fn row(&self) -> String {
+        let (default, limits) = (self.default_value(), (self.limits)().join(" to "));
+        format!("| `{}` | {default} |{} | {limits} |", self.names[0], self.description)
+    }
+}
+
+/// A row for each set of drivers.
+fn drivers_of_users_lines() -> impl Iterator<Item = String> {
+    let actions = ACTIONS.iter().filter(|it| it.is_for_users());
+    let actions = actions.map(|it| (it.drivers, without_arguments(it.spellings[0])));
+    let knobs = KNOBS.iter().filter(|it| it.is_for_users()).map(|it| (it.drivers, it.names[0]));
+    let others =
+        [(WITH_USERS_FILES, "snapshot"), (WITH_USERS_FILES, "flags"), (MEASURING, "expect FIGURE")];
+    let mut by_drivers = BTreeMap::<Drivers, Vec<String>>::new();
+    for (drivers, line) in actions.chain(knobs.chain(others).map(|(on, it)| (on, it.to_owned()))) {
+        by_drivers.entry(drivers).or_default().push(line);
+    }
+    by_drivers
+        .into_iter()
+        .rev()
+        .map(|(drivers, all)| format!("| {} | {} |", on(drivers), code_list(all)))
+}
+
+fn aliases() -> Vec<String> {
+    let spellings = ACTIONS.iter().map(|action| action.spellings);
+    let of_line = |spellings: &'static [&'static str]| {
+        let meant = without_arguments(spellings[0]);
+        spellings[1..]
+            .iter()
+            .map(move |alias| format!("`{}` for `{meant}`", without_arguments(alias)))
+    };
+    spellings.chain(KNOBS.iter().map(|knob| knob.names)).flat_map(of_line).collect()
+}
+
+/// The words of a spelling, with `…` for the arguments between them.
+fn without_arguments(spelling: &str) -> String {
+    spelling.trim_end_matches([' ', '_']).replace("_ _", "_").replace('_', "…")
 }
 
 fn on(drivers: Drivers) -> String {
     if drivers == EVERYWHERE { String::from("all") } else { names(drivers) }
+}
+
+fn lines(rows: impl IntoIterator<Item = String>) -> String {
+    Vec::from_iter(rows).join("\n")
 }
 
 fn code_list(words: impl IntoIterator<Item = impl std::fmt::Display>) -> String {

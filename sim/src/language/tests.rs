@@ -18,6 +18,20 @@ fn usual_spellings_mean_the_same() {
         ("drop 5; memory 256Mi; quota 1.5gb", "drop 0.5%; quota 1500MB; memory 256MiB"),
         ("at 1s limit-bandwidth n1 and all 1mb/s", "at 1s limit-bandwidth n1 and all 1MB"),
         ("expect served>=99.5%", "expect served >= 99.5%"),
+        ("flags 30%", "varied-flags 30%"),
+        ("every 4s heal; run 12s", "run 12s; at 4s heal; at 8s heal"),
+        (
+            "at 3s kill n1; Every 2s FROM 1s to 3s start n1; at 1s kill n2",
+            "at 1s start n1; at 1s kill n2; at 3s kill n1; at 3s start n1",
+        ),
+        (
+            "FLAGS --max-wals 1 -pre-vote --name='a #b' # --max-snapshots=1; flags --max-wals=0x2",
+            "flags --max-wals=2 --pre-vote=true",
+        ),
+        (
+            "AT 1s Restart N1 With --feature-gates \"LeaseCheckpoint=true, AllBeta=false\"",
+            "at 1s restart n1 with --feature-gates=LeaseCheckpoint=true,AllBeta=false",
+        ),
     ] {
         let expected = printed.replace("; ", "\n") + "\nexpect ok\n";
         let text = parse(typed).expect(typed).to_string();
@@ -67,6 +81,25 @@ fn an_error_names_its_line_and_the_alternatives() {
         ("level autopilot; primitive 1; at 1s set-peers all n1,n4", 3, "only 3 machines"),
         ("level autopilot; primitive 1; at 1s set-peers all n1,n65", 3, "such as n1,n2,n4"),
         ("at 1s set members 5", 1, "cannot be changed"),
+        ("every 0s heal", 1, "above zero"),
+        ("every 10s heal", 1, "would begin at 10s, and must end by 10s"),
+        ("every 1s to 30s heal", 1, "set `run 40s`"),
+        ("every 100us heal", 1, "at most 10000"),
+        ("every 1s kill n4", 1, "there is no n4"),
+        ("run 5s; flags --quota=1", 2, "flag provided but not defined: -quota"),
+        ("flags --name='a", 1, "is not closed"),
+        ("--max-wals=1", 1, "begins with `flags`"),
+        ("tick 1s; flags --election-timeout=2000", 2, "at least as 5 times"),
+        ("at 1s restart n1 with --heartbeat-interval=500", 1, "at least as 5 times"),
+        ("at 1s restart n1 with --data-dir=/data", 1, "none of these flags passes"),
+        ("at 1s restart n1 with", 1, "`restart MEMBERS with FLAGS`"),
+        ("level core; flags --max-wals=1", 2, "only on: world, real"),
+        ("snapshot /nowhere/Backup.db", 1, "cannot read /nowhere/Backup.db"),
+        ("snapshot src", 1, "is not a file"),
+        ("snapshot Cargo.toml", 1, "no snapshot"),
+        ("snapshot Cargo.toml; store-size 1MB", 1, "keep one of them"),
+        ("store-size 2GB", 1, "run it with `keel-sim real`"),
+        ("store-size 300MB; members 5", 1, "204 MiB for each of 5 members"),
     ] {
         let error = parse(text).expect_err(text);
         assert!(error.line == line && error.why.contains(says), "{text}: {error}");
@@ -113,6 +146,25 @@ fn sizes_are_those_of_production_unless_the_file_says_otherwise() {
 }
 
 #[test]
+fn a_run_is_judged_by_the_flags_under_which_its_members_owe_the_least() {
+    for (text, judged) in [
+        ("flags --election-timeout=5000 --quota-backend-bytes=8000000000", "tick 500ms"),
+        ("flags --election-timeout=500", "tick 50ms"),
+        ("at 1s restart n1 with --election-timeout=500", "tick 100ms"),
+        (
+            "at 1s restart n1 with --pre-vote=false --quota-backend-bytes=1000",
+            "pre-vote 0; quota 1kB",
+        ),
+        (
+            "flags --memory-limit-bytes=1Gi --snapshot-catchup-entries=7",
+            "memory 256MiB; catch-up 7",
+        ),
+    ] {
+        assert_eq!(parse(text).expect(text).judged_knobs(), parse(judged).expect(judged).knobs);
+    }
+}
+
+#[test]
 fn an_empty_file_is_refused() {
     let error = ScenarioFile::read("/dev/null".as_ref(), None).expect_err("it tests nothing");
     assert!(error.contains("it is empty"), "{error}");
@@ -130,6 +182,7 @@ fn every_spelling_of_an_action_is_printed_as_the_first() {
             ("PERCENT", "5%"),
             ("SIZE", "1MiB"),
             ("RIGHTS", "all"),
+            ("FLAGS", "--max-wals=1"),
             ("WORD WORD", "drop 5"),
         ];
         samples.iter().fold(usage, |text, (placeholder, sample)| text.replace(placeholder, sample))
@@ -143,12 +196,15 @@ fn every_spelling_of_an_action_is_printed_as_the_first() {
     }
 }
 
-/// `REWRITE=1` updates the page.
+/// `REWRITE=1` updates the pages.
 #[test]
 fn the_manual_has_the_generated_reference() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/scenarios.md");
-    if std::env::var_os("REWRITE").is_some() {
-        std::fs::write(page, reference()).expect("the page can be written");
+    for (page, text) in [("scenarios", reference()), ("internals/scenarios", internal_reference())]
+    {
+        let page = format!("{}/../docs/reference/{page}.md", env!("CARGO_MANIFEST_DIR"));
+        if std::env::var_os("REWRITE").is_some() {
+            std::fs::write(&page, &text).expect("the page can be written");
+        }
+        assert!(std::fs::read_to_string(page).expect("it exists") == text, "run with REWRITE=1");
     }
-    assert!(std::fs::read_to_string(page).expect("it exists") == reference(), "run with REWRITE=1");
 }

@@ -193,7 +193,7 @@ impl Faults {
             Action::Kill(_) | Action::Rename(_) | Action::Stop(_) | Action::PowerOff(_) => {
                 members(&|it| it.may_be_down = true)
             }
-            Action::Start(_) => members(&|it| {
+            Action::Start(_) | Action::Restart(_) | Action::RestartWith(..) => members(&|it| {
                 (it.may_be_down, it.least_disk_size) = (it.is_disk_full, it.disk_size)
             }),
             Action::Pause(_, time) => members(&|it| it.paused_until = now.after(time)),
@@ -244,6 +244,7 @@ impl Faults {
             | Action::Compact
             | Action::Playbook
             | Action::Defragment(_)
+            | Action::Disarm
             | Action::CopyDisk(_)
             | Action::SaveSnapshot
             | Action::StartNeighbour

@@ -3,7 +3,9 @@
 pub(crate) mod clock;
 pub mod device;
 pub mod etcd_device;
+pub(crate) mod executor;
 pub(crate) mod faults;
+pub(crate) mod initial_state;
 pub(crate) mod link;
 pub(crate) mod member;
 pub(crate) mod membership;

@@ -1,6 +1,7 @@
 //! `keel-sim calibrate`: does the simulator predict what real processes do?
 
 use crate::real::{server, until_signal};
+use crate::scenarios::read;
 use keel_sim::real::{ExtraFlags, RealRun, ServerSpec};
 use keel_sim::scenario::{Level, Platform, Scenario, ScenarioFile};
 use keel_sim::{Availability, Violation};
@@ -20,7 +21,9 @@ struct Ending {
 pub(crate) fn calibrate(paths: &[PathBuf]) -> Result<ExitCode, String> {
     let keel = server("keel")?;
     // A mistake in any file shows before the first run.
-    paths.iter().try_for_each(|path| ScenarioFile::read(path, None).map(drop))?;
+    for path in paths {
+        read(path, None).or_else(|why| read(path, Some(Platform::Real)).map_err(|_| why))?;
+    }
     until_signal(async {
         let (mut agreeing, mut differing) = (0, 0);
         for path in paths {

@@ -14,6 +14,7 @@ mod scenarios;
 
 use clap::{Parser, Subcommand};
 use explore::ExploreOptions;
+use keel_sim::scenario::{internal_reference, reference};
 use recordings::{ReplayOptions, TraceOptions, is_recording};
 use scenarios::Overrides;
 use std::path::PathBuf;
@@ -103,8 +104,12 @@ enum Command {
         #[command(flatten)]
         overrides: Overrides,
     },
-    /// Print all actions, knobs and expectations that a scenario can have.
-    Reference,
+    /// Print the actions, knobs and expectations of scenarios.
+    Reference {
+        /// Print those for work on keel itself: the levels, the autopilot's actions, the simulator's knobs, aliases.
+        #[arg(long)]
+        internals: bool,
+    },
 }
 
 fn main() -> ExitCode {
@@ -162,8 +167,8 @@ fn execute_command(command: Command) -> Result<ExitCode, String> {
         },
         Command::Mutants { only, seeds, fast } => mutants::hunt_all(&only, seeds, fast),
         Command::Shrink { scenario, overrides } => scenarios::shrink(&scenario, &overrides),
-        Command::Reference => {
-            out!("{}", keel_sim::scenario::reference());
+        Command::Reference { internals } => {
+            out!("{}", if internals { internal_reference() } else { reference() });
             Ok(true)
         }
     };

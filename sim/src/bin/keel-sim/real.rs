@@ -3,7 +3,7 @@
 use crate::pages;
 use keel_sim::picture::ScenarioPage;
 use keel_sim::real::{ExtraFlags, GoClient, RealReport, RealRun, ServerSpec};
-use keel_sim::scenario::{Expect, Platform, Scenario, ScenarioFile};
+use keel_sim::scenario::{Expect, Platform, Scenario};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
@@ -224,7 +224,7 @@ fn distinct(names: Vec<String>) -> Vec<String> {
 }
 
 fn read(path: &Path) -> Result<Scenario, String> {
-    ScenarioFile::read(path, Some(Platform::Real)).map(|file| file.scenario)
+    crate::scenarios::read(path, Some(Platform::Real)).map(|file| file.scenario)
 }
 
 pub(crate) fn server(spec: &str) -> Result<ServerSpec, String> {
@@ -242,6 +242,9 @@ fn prepare(
     let run = run.map_err(|why| format!("{}: {why}", path.display()))?;
     for knob in run.knobs_that_etcd_lacks() {
         eprintln!("keel-sim: {}: etcd runs without `{knob}`, a setting of keel", path.display());
+    }
+    for flag in run.flags_that_etcd_lacks() {
+        eprintln!("keel-sim: {}: etcd runs without {flag}, which it does not have", path.display());
     }
     Ok(run)
 }

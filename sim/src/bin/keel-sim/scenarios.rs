@@ -17,12 +17,21 @@ pub(crate) struct Overrides {
 
 impl Overrides {
     fn read(&self, path: &Path) -> Result<ScenarioFile, String> {
-        let file = ScenarioFile::read(path, self.level.map(Platform::Simulator))?;
+        let file = read(path, self.level.map(Platform::Simulator))?;
         Ok(match self.seed {
             Some(seed) => file.with_seed(seed),
             None => file,
         })
     }
+}
+
+/// Reads a file, and reports what its members go without.
+pub(crate) fn read(path: &Path, platform: Option<Platform>) -> Result<ScenarioFile, String> {
+    let file = ScenarioFile::read(path, platform)?;
+    for note in file.scenario.notes() {
+        eprintln!("keel-sim: {}: {note}", path.display());
+    }
+    Ok(file)
 }
 
 pub(crate) fn run(paths: &[PathBuf], overrides: &Overrides) -> Result<bool, String> {

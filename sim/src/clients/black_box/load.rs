@@ -43,11 +43,12 @@ impl BlackBoxLoad {
     pub(crate) fn new(access: &LoadAccess<impl BlackBox>) -> (BlackBoxLoad, Vec<BoxedTask>) {
         let (knobs, mut tasks) = (access.clients.knobs(), Vec::<BoxedTask>::new());
         let (mut watchers, mut successes) = (Vec::new(), Vec::new());
+        let initial = access.clients.initial_revision();
         for number in 0..knobs.sessions as usize {
             tasks.push(Box::pin(run_session(access.sessions.clone(), number)));
         }
         for number in 0..knobs.watchers {
-            let model = Rc::new(RefCell::new(WatchModel::new(knobs.seed, number)));
+            let model = Rc::new(RefCell::new(WatchModel::new(knobs.seed, number, initial)));
             tasks.push(Box::pin(watcher::run(access.watchers.clone(), Rc::clone(&model))));
             watchers.push(model);
         }
@@ -56,7 +57,8 @@ impl BlackBoxLoad {
             successes.push(client.successes());
             tasks.push(Box::pin(client.run()));
         }
-        (BlackBoxLoad { witness: Rc::default(), watchers, successes }, tasks)
+        let witness = Rc::new(RefCell::new(Witness::after(initial)));
+        (BlackBoxLoad { witness, watchers, successes }, tasks)
     }
 
     /// The tasks that learn the committed history. Their access must pass no fault of the network.
@@ -70,7 +72,7 @@ impl BlackBoxLoad {
     /// How long after the faults [`recovered_stores`](Self::recovered_stores) may still fail.
     pub(crate) fn recovery_time(knobs: &Knobs) -> Duration {
         let calls = (knobs.timeout + knobs.think * 4) * QUIET_SUCCESSES as u32;
-        knobs.election_timeout() * ELECTIONS + RESERVE + calls
+        knobs.election_timeout() * ELECTIONS + RESERVE + calls + knobs.time_for_store()
     }
 
     /// Each of these members must serve and hold the same data, and each client must have caught up. The error says

@@ -28,6 +28,11 @@ pub(crate) trait BlackBox: Testbed {
     /// Waits until a member's process runs.
     async fn until_running(&self, member: usize);
 
+    /// The revision at which the members have started.
+    fn initial_revision(&self) -> i64 {
+        1
+    }
+
     /// The committed history is known up to this revision, which may therefore be compacted.
     fn on_witnessed(&self, _revision: i64) {}
 
@@ -37,7 +42,9 @@ pub(crate) trait BlackBox: Testbed {
         member: usize,
         send: impl AsyncFnOnce(Connection) -> Result<T, Status>,
     ) -> Result<T, Status> {
-        let response = timeout(REQUEST_TIMEOUT, send(Connection::open(self, member).await?)).await;
+        // A hash or a defragmentation goes through the whole store.
+        let limit = REQUEST_TIMEOUT + self.knobs().time_for_store();
+        let response = timeout(limit, send(Connection::open(self, member).await?)).await;
         response.map_err(|_| Status::deadline_exceeded("no response"))?
     }
 

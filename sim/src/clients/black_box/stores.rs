@@ -2,6 +2,7 @@
 
 use super::BlackBox;
 use crate::clients::grpc::{Connection, origin};
+use crate::machine::initial_state::client_key_ranges;
 use crate::machine::member::name;
 use crate::run::history::Call;
 use bytes::Bytes;
@@ -19,6 +20,7 @@ const PAGE_KEYS: i64 = 32;
 pub(crate) struct FinalStore {
     pub(super) member: usize,
     pub(super) revision: i64,
+    /// The keys that the run has written.
     pub(super) kvs: Vec<KeyValue>,
     /// The compacted revision, and the hash of the history since. Learners do not tell them.
     pub(super) hash: Option<(i64, u32)>,
@@ -53,16 +55,29 @@ pub(super) async fn read_store(
         let hash = access.request(member, send).await?.into_inner();
         store.hash = Some((hash.compact_revision, hash.hash));
     }
-    while access.request(member, async |it| read_page(it, &mut store).await).await? {}
+    // The initial store may be large, and the hash covers it.
+    let ranges = match access.initial_revision() {
+        1 => vec![(Bytes::from_static(b"\0"), Bytes::from_static(b"\0"))],
+        _ => client_key_ranges().collect(),
+    };
+    for mut range in ranges {
+        while access.request(member, async |it| read_page(it, &mut range, &mut store).await).await?
+        {
+        }
+    }
+    store.kvs.retain(|kv| kv.mod_revision > access.initial_revision());
     Ok(store)
 }
 
-/// Reads further keys, at the revision of the first ones. Returns whether more are left.
-async fn read_page(connection: Connection, store: &mut FinalStore) -> Result<bool, Status> {
-    let last = store.kvs.last().map_or(&[][..], |kv| &kv.key);
+/// Takes keys from the beginning of a range, at the revision of the store's first ones. Returns whether more are left.
+async fn read_page(
+    connection: Connection,
+    (from, to): &mut (Bytes, Bytes),
+    store: &mut FinalStore,
+) -> Result<bool, Status> {
     let request = pb::RangeRequest {
-        key: [last, b"\0"].concat().into(),
-        range_end: Bytes::from_static(b"\0"),
+        key: from.clone(),
+        range_end: to.clone(),
         limit: PAGE_KEYS,
         revision: store.revision,
         serializable: true,
@@ -72,6 +87,9 @@ async fn read_page(connection: Connection, store: &mut FinalStore) -> Result<boo
     let page = kv.range(request).await?.into_inner();
     if store.revision == 0 {
         store.revision = page.header.unwrap_or_default().revision;
+    }
+    if let Some(last) = page.kvs.last() {
+        *from = [&last.key[..], b"\0"].concat().into();
     }
     store.kvs.extend(page.kvs);
     Ok(page.more)

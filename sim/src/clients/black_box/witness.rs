@@ -17,9 +17,6 @@ use std::hash::{DefaultHasher, Hasher};
 use std::rc::Rc;
 use tonic::Status;
 
-/// The revision of a new cluster's first change.
-const FIRST_REVISION: i64 = 2;
-
 #[derive(Default)]
 pub(super) struct Witness {
     pub(super) committed: CommittedHistory,
@@ -30,6 +27,11 @@ pub(super) struct Witness {
 }
 
 impl Witness {
+    /// One for members that start at this revision.
+    pub(super) fn after(revision: i64) -> Witness {
+        Witness { committed: CommittedHistory::after(revision), ..Witness::default() }
+    }
+
     /// Records the events of one response of a member.
     pub(super) fn record(
         &mut self,
@@ -69,11 +71,12 @@ impl Witness {
 
     /// Whether revisions were compacted before any member had reported them.
     pub(super) fn has_gaps(&self) -> bool {
-        FIRST_REVISION + self.digests.len() as i64 <= self.committed.last_revision()
+        self.committed.initial_revision() + (self.digests.len() as i64)
+            < self.committed.last_revision()
     }
 
     fn cursor(&self, member: usize) -> i64 {
-        self.cursors.get(&member).copied().unwrap_or(FIRST_REVISION)
+        self.cursors.get(&member).copied().unwrap_or(self.committed.initial_revision() + 1)
     }
 }
 

@@ -10,6 +10,7 @@ use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::pb::mvccpb::KeyValue;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
+use pb::maintenance_client::MaintenanceClient;
 use prost::Message;
 use std::time::Duration;
 use tonic::{Request, Status};
@@ -80,6 +81,17 @@ pub(crate) async fn send_call(
             Outcome::Done
         }
     })
+}
+
+/// Clears all alarms, as `etcdctl alarm disarm` does.
+pub(crate) async fn disarm(connection: Connection) -> Result<(), Status> {
+    let mut client = MaintenanceClient::with_origin(connection, origin());
+    let action = pb::alarm_request::AlarmAction::Deactivate.into();
+    let raised = client.alarm(pb::AlarmRequest::default()).await?.into_inner().alarms;
+    for pb::AlarmMember { member_id, alarm } in raised {
+        client.alarm(pb::AlarmRequest { action, member_id, alarm }).await?;
+    }
+    Ok(())
 }
 
 /// A request with a deadline that the server knows, too.

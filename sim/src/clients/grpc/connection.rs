@@ -71,9 +71,12 @@ impl Connection {
         Connection::build(builder, testbed, member).await
     }
 
-    /// Go's client with its defaults: it sends no pings, and no request before it has the server's settings.
+    /// Go's client: it sends pings only with the knob `keepalive`, and no request before it has the server's settings.
     pub(crate) async fn of_go(testbed: &impl Testbed, member: usize) -> io::Result<Connection> {
-        let mut builder = Builder::new(LocalExecutor);
+        let mut builder = match testbed.knobs().keepalive {
+            Duration::ZERO => Builder::new(LocalExecutor),
+            _ => with_keepalive(testbed),
+        };
         builder.initial_max_send_streams(0);
         Ok(Connection::build(builder, testbed, member).await?.like_go())
     }

@@ -29,6 +29,11 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
+    /// The ids of leases up to this one are taken.
+    pub(crate) fn skip_leases(&self, last: i64) {
+        self.last_lease.set(last);
+    }
+
     /// A write that changed a key was acknowledged.
     pub(crate) fn on_acknowledged(&self, revision: i64, now: Instant) {
         let mut acknowledged = self.acknowledged.borrow_mut();

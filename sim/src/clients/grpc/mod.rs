@@ -9,7 +9,7 @@ mod schedule;
 mod session;
 pub(crate) mod watch;
 
-pub(crate) use call::{bounded, origin, refusal, send_call};
+pub(crate) use call::{bounded, disarm, origin, refusal, send_call};
 pub(crate) use connection::Connection;
 pub(crate) use load::{LoadClient, Workload};
 pub(crate) use schedule::call_on_schedule;
@@ -33,7 +33,8 @@ pub(crate) trait Testbed: Clone + 'static {
 
     /// The interval and the timeout of HTTP/2 pings during calls. Like Go's client, ours sends none by default.
     fn keepalive(&self) -> Option<Duration> {
-        self.knobs().is_miniature().then_some(HASTY_KEEPALIVE)
+        let hasty = self.knobs().is_miniature().then_some(HASTY_KEEPALIVE);
+        Some(self.knobs().keepalive).filter(|interval| !interval.is_zero()).or(hasty)
     }
 
     /// Connects to the client port of a member, counted from zero.

@@ -1,5 +1,5 @@
-//! Sessions: clients that keep a lease alive and watch, as Go's client does with its defaults. They send
-//! no pings and do not require a leader, so they stay at a sick member until it ends their streams.
+//! Sessions: clients that keep a lease alive and watch, as Go's client does. By default they send no
+//! pings and do not require a leader, so they stay at a sick member until it ends their streams.
 
 use super::call::origin;
 use super::{Connection, Testbed};

@@ -108,6 +108,10 @@ impl BlackBox for ClusterAccess {
         self.cluster.until(|| self.cluster.runs(member)).await;
     }
 
+    fn initial_revision(&self) -> i64 {
+        self.cluster.initial_revision.get()
+    }
+
     fn on_witnessed(&self, revision: i64) {
         self.cluster.witnessed.set(Some(revision));
     }

@@ -72,6 +72,10 @@ fn carry_out(
             let can_start = these.clone().any(|at| member(at).can_start());
             these.try_for_each(|at| cluster.start(at)).map(|()| Effect::of_change(can_start))?
         }
+        Action::Restart(_) | Action::RestartWith(..) => {
+            these.clone().for_each(|at| member(at).restart(resolved.action.new_flags()));
+            Effect::of_change(these.any(|at| member(at).is_listed()))
+        }
         Action::Pause(..) => on_processes,
         Action::FailDisk(_) => {
             these.for_each(|at| member(at).set_disk_failed(true));
@@ -82,6 +86,9 @@ fn carry_out(
         }
         Action::Compact => {
             cluster.leader().map_or(Effect::Missed(NO_LEADER), |at| request(Cue::Compaction, at))
+        }
+        Action::Disarm => {
+            cluster.leader().map_or(Effect::Missed(NO_LEADER), |at| request(Cue::Disarming, at))
         }
         Action::Defragment(_) => {
             these

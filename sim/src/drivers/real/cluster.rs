@@ -30,6 +30,8 @@ const RESTART_DELAY: Duration = Duration::from_secs(3);
 
 pub(super) struct RealCluster {
     pub(super) run: RealRun,
+    /// Those by which the run is judged.
+    knobs: Knobs,
     pub(super) members: Vec<RefCell<RealMember>>,
     pub(super) monitor: RefCell<Monitor>,
     pub(super) history: RefCell<History>,
@@ -37,6 +39,8 @@ pub(super) struct RealCluster {
     pub(super) workload: Workload,
     /// The first violation that was noticed during the run.
     pub(super) violation: OnceCell<Violation>,
+    /// The revision at which the members have started.
+    pub(super) initial_revision: Cell<i64>,
     /// The newest revision in the committed history, if one is recorded.
     pub(super) witnessed: Cell<Option<i64>>,
     pub(super) actions_left: Cell<usize>,
@@ -64,11 +68,13 @@ impl RealCluster {
         let member = |at| RealMember::new(at, &run, scratch.path(), logs).map(RefCell::new);
         Ok(RealCluster {
             members: (0..run.scenario.knobs.machines()).map(member).collect::<Result<_, _>>()?,
+            knobs: run.scenario.judged_knobs(),
             monitor: RefCell::new(Monitor::new(&run.scenario)),
             history: RefCell::default(),
             timeline: RefCell::default(),
             workload: Workload::default(),
             violation: OnceCell::new(),
+            initial_revision: Cell::new(1),
             witnessed: Cell::default(),
             actions_left: Cell::new(run.scenario.actions.len()),
             is_quiescent: Cell::default(),
@@ -86,12 +92,14 @@ impl RealCluster {
 
     /// Starts the initial members, and waits until each of them serves.
     pub(super) async fn bootstrap(self: &Rc<Self>) -> io::Result<()> {
+        self.restore_members().await?;
         relay::start(self);
         for at in 0..self.members.len() {
             self.spawn(actions::schedule_cpu(Rc::clone(self), at));
             self.start(at)?;
         }
-        let limit = BOOTSTRAP_TIMEOUT + self.knobs().election_timeout() * 5;
+        let limit =
+            BOOTSTRAP_TIMEOUT + self.knobs().election_timeout() * 5 + self.knobs().time_for_store();
         for at in self.voters() {
             timeout(limit, self.access(Route::Relay).until_served(at)).await.map_err(|_| {
                 io::Error::other(format!("{} does not serve: see its log with --logs", name(at)))
@@ -158,12 +166,13 @@ impl RealCluster {
     }
 
     /// A new member exits if its peers do not know it yet, and any member may exit of a fault that has
-    /// just ended.
+    /// just ended. Others have stopped for a `restart`.
     fn restart_exited(&self) -> io::Result<()> {
         let due = self.select(|it| it.exited.is_some_and(|at| at.elapsed() > RESTART_DELAY));
         let is_restarted =
             |at: &usize| self.is_quiescent.get() || *at as u64 >= self.knobs().members;
-        due.into_iter().filter(is_restarted).try_for_each(|at| self.start(at))
+        let asked = self.select(RealMember::awaits_restart);
+        due.into_iter().filter(is_restarted).chain(asked).try_for_each(|at| self.start(at))
     }
 
     fn sample(&self) {
@@ -178,17 +187,21 @@ impl RealCluster {
         if self.members[at].borrow().is_terminating() {
             self.members[at].borrow_mut().kill()?;
         }
-        let listed = self.select(RealMember::is_listed);
-        if self.runs(at) || !listed.contains(&at) {
+        if self.runs(at) || !self.members[at].borrow().is_listed() {
             return Ok(());
         }
-        let entry = |at: usize| format!("{}={}", name(at), self.members[at].borrow().peer.url());
-        let initial = listed.into_iter().map(entry).collect::<Vec<_>>().join(",");
+        let initial = self.initial_cluster();
         self.record_process(at);
         self.members[at].borrow_mut().start(&self.run, initial, &self.scratch, self.faults(at))?;
         self.record_process(at);
         self.changed.notify_waiters();
         Ok(())
+    }
+
+    /// The listed members, as `--initial-cluster` names them.
+    pub(super) fn initial_cluster(&self) -> String {
+        let entry = |at: usize| format!("{}={}", name(at), self.members[at].borrow().peer.url());
+        self.select(RealMember::is_listed).into_iter().map(entry).collect::<Vec<_>>().join(",")
     }
 
     /// Waits for a condition on the faults and on which members run.
@@ -217,7 +230,7 @@ impl RealCluster {
     }
 
     pub(super) fn knobs(&self) -> &Knobs {
-        &self.run.scenario.knobs
+        &self.knobs
     }
 
     pub(super) fn faults(&self, at: usize) -> MemberFaults {

@@ -18,6 +18,11 @@ pub(super) async fn measure(
                 "Go's client gets all endpoints: run `one-endpoint` without --client",
             ));
         }
+        Some(_) if !cluster.knobs().keepalive.is_zero() => {
+            return Err(io::Error::other(
+                "Go's client has its default settings: run `keepalive` without --client",
+            ));
+        }
         Some(client) => client.start(cluster).await?,
         None => LoadRoutes { clients: Route::Relay, sessions: Route::Relay },
     };
@@ -62,7 +67,7 @@ fn check(
 ) -> Result<(), Violation> {
     cluster.violation.get().cloned().map_or(Ok(()), Err)?;
     let has_auto_compaction =
-        !cluster.knobs().retention.is_zero() || cluster.run.flags.set_auto_compaction();
+        cluster.run.scenario.has_auto_compaction() || cluster.run.flags.set_auto_compaction();
     load.check(cluster.history.take(), stores, has_auto_compaction)?;
     cluster.monitor.borrow().check()
 }

@@ -9,6 +9,7 @@ use super::host::volumes::TmpfsVolume;
 use super::server::{ServerKind, without_settings};
 use super::server_log::{ServerLog, role_change};
 use super::support::Mechanism;
+use crate::language::Tuning;
 use crate::machine::faults::MemberFaults;
 use crate::machine::member::name;
 use crate::machine::random::Random;
@@ -72,6 +73,10 @@ pub(super) struct RealMember {
     /// When it exited by itself, unless it was started or killed since.
     pub(super) exited: Option<Instant>,
     running: Option<MemberProcess>,
+    /// Whether the next process starts when that one has stopped.
+    is_restarting: bool,
+    /// The scenario's flags for its next start.
+    flags: Tuning,
     dir: PathBuf,
     volume: Option<TmpfsVolume>,
     volume_size: Option<u64>,
@@ -96,6 +101,8 @@ impl RealMember {
             may_exit: false,
             exited: None,
             running: None,
+            is_restarting: false,
+            flags: run.scenario.flags.clone(),
             dir,
             volume: volume.transpose()?,
             volume_size: None,
@@ -135,17 +142,17 @@ impl RealMember {
         command.stdout(self.log.writer()?).stderr(self.log.writer()?);
         if run.servers.of(self.at).kind != ServerKind::Etcd {
             command.env("GOMAXPROCS", run.scenario.knobs.shards.to_string());
-            // Released versions ignore the variable, and would refuse the flag.
-            command.env(
-                "ETCD_LEADER_PRIORITY",
-                run.scenario.knobs.leader_priority(self.at).to_string(),
-            );
+            // Released versions ignore the variable, and would refuse the flag. A server refuses both together.
+            if self.flags.value("leader-priority").is_none() {
+                let priority = run.scenario.knobs.leader_priority(self.at);
+                command.env("ETCD_LEADER_PRIORITY", priority.to_string());
+            }
         }
         let (process, sync_faults) = match run.need_at(Mechanism::Syncs, self.at) {
             Some(_) => syncs::spawn(command, sync_fault(faults)).map(|(it, to)| (it, Some(to)))?,
             None => (spawn_background(command)?, None),
         };
-        self.exited = None;
+        (self.exited, self.is_restarting) = (None, false);
         self.log.forget_error();
         self.running = Some(MemberProcess {
             process,
@@ -173,6 +180,7 @@ impl RealMember {
                 extra.push(String::from("--way-back=off"));
             }
         }
+        extra.extend(server.words(&self.flags).0);
         extra.extend(run.flags.of(server.kind));
         let (client, peer) = (&self.client.advertised, &self.peer.advertised);
         Launch {
@@ -191,16 +199,30 @@ impl RealMember {
             running.process.signal(Signal::KILL);
         }
         self.freezable.as_mut().map_or(Ok(()), FreezableDisk::thaw)?;
-        (self.running, self.exited) = (None, None);
+        (self.running, self.exited, self.is_restarting) = (None, None, false);
         Ok(())
     }
 
     /// Asks the process to stop gracefully.
     pub(super) fn terminate(&mut self) {
+        self.is_restarting = false;
         if let Some(running) = self.running.as_mut().filter(|it| !it.is_terminating) {
             running.process.signal(Signal::TERM);
             running.is_terminating = true;
         }
+    }
+
+    /// Asks the process to stop gracefully, for a start with these further flags.
+    pub(super) fn restart(&mut self, flags: Option<&Tuning>) {
+        if let Some(flags) = flags {
+            self.flags = self.flags.then(flags);
+        }
+        self.terminate();
+        self.is_restarting = self.is_listed();
+    }
+
+    pub(super) fn awaits_restart(&self) -> bool {
+        self.is_restarting && self.running.is_none()
     }
 
     pub(super) fn is_terminating(&self) -> bool {
@@ -285,6 +307,10 @@ impl RealMember {
     pub(super) fn disk_bytes(&self) -> u64 {
         let is_frozen = self.freezable.as_ref().is_some_and(FreezableDisk::is_frozen);
         if is_frozen { 0 } else { allocated_bytes(&self.files()) }
+    }
+
+    pub(super) fn data_dir(&self) -> PathBuf {
+        self.files().join("data")
     }
 
     fn files(&self) -> PathBuf {

@@ -19,6 +19,7 @@ mod member;
 mod operator;
 mod recovery;
 mod relay;
+mod restore;
 mod server;
 mod server_log;
 mod support;

@@ -4,7 +4,7 @@ use super::access::{ClusterAccess, Route};
 use super::cluster::RealCluster;
 use super::member::Seat;
 use crate::clients::black_box::BlackBox;
-use crate::clients::grpc::origin;
+use crate::clients::grpc::{disarm, origin};
 use crate::judge::availability::effects::Cue;
 use crate::language::Action;
 use crate::run::history::{Call, Outcome};
@@ -31,6 +31,7 @@ pub(super) async fn carry_out(
         let (result, changes_members) = match action {
             Action::Compact => (compact(&access, at).await, false),
             Action::Defragment(_) => (defragment(&access, at).await, false),
+            Action::Disarm => (access.request(at, disarm).await, false),
             Action::MoveLeader(_) => (move_leader(&access, at).await, false),
             _ => (change_membership(&access, &action, at).await, true),
         };

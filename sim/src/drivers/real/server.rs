@@ -1,7 +1,7 @@
 //! The programs that members run, and the flags that a scenario gives them.
 
 use super::host::process::output_of;
-use crate::language::Scenario;
+use crate::language::{Scenario, Tuning};
 use crate::machine::member::WATCH_PROGRESS;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -130,6 +130,14 @@ impl ServerProgram {
             (false, Some(_)) => return Err(format!("{} is not keel", path.display())),
         };
         Ok(ServerProgram { path: path.to_owned(), kind, version: version.to_owned() })
+    }
+
+    /// Flags as this program takes them, and the names of those that it lacks.
+    pub(super) fn words(&self, flags: &Tuning) -> (Vec<String>, Vec<String>) {
+        match self.kind {
+            ServerKind::Etcd => flags.words_for_etcd(&self.version),
+            ServerKind::Tokio | ServerKind::Glommio => (flags.words(), Vec::new()),
+        }
     }
 
     /// The scenario's knobs as flags.

@@ -5,6 +5,7 @@ use super::host::scratch::ScratchDir;
 use super::host::{freezer, sockets, syncs, volumes};
 use super::server::ServerKind;
 use crate::language::{Action, Knobs, Target};
+use std::collections::BTreeSet;
 use std::io;
 
 /// A means of injecting faults that is set up only for the scenarios that need it.
@@ -93,6 +94,13 @@ impl RealRun {
             ("tie-breakers", tie_breakers > 0),
         ];
         knobs.into_iter().filter(|(_, is_set)| has_etcd && *is_set).map(|(name, _)| name).collect()
+    }
+
+    /// The scenario's flags that some member goes without, since its etcd does not have them.
+    #[must_use]
+    pub fn flags_that_etcd_lacks(&self) -> BTreeSet<String> {
+        let lacking = |flags| self.servers.programs().iter().flat_map(move |it| it.words(flags).1);
+        self.scenario.all_flags().flat_map(lacking).collect()
     }
 
     /// An action that needs a mechanism.

@@ -35,7 +35,7 @@ const TCP_CAPACITY: usize = 4096;
 #[must_use]
 pub fn supports(scenario: &Scenario) -> bool {
     let restricted = scenario.clone().restricted_to(Platform::Turmoil);
-    (&restricted.knobs, &restricted.actions) == (&scenario.knobs, &scenario.actions)
+    Scenario { objectives: scenario.objectives.clone(), ..restricted } == *scenario
 }
 
 /// Runs a scenario that turmoil [`supports`].

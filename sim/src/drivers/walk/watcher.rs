@@ -77,7 +77,7 @@ struct StreamState {
 
 impl WalkWatcher {
     fn new(seed: u64, number: u64) -> WalkWatcher {
-        WalkWatcher { model: WatchModel::new(seed, number), current_stream: None, opened: 0 }
+        WalkWatcher { model: WatchModel::new(seed, number, 1), current_stream: None, opened: 0 }
     }
 }
 

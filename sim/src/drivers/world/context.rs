@@ -167,6 +167,8 @@ impl RunContext {
         if let Some((of, _)) = view.alarms.iter().find(|(_, kind)| *kind == AlarmKind::Corrupt) {
             return Err(Violation::new("equal", format!("{by} has a corruption alarm for {of}")));
         }
+        let initial = self.committed_history.borrow().initial_revision();
+        let before = before.max(initial.min(view.kv.revision()));
         let from = (before + 1).max(view.kv.compacted() + 1);
         let events = view.kv.history(from).map_err(|why| {
             Violation::new("durable", format!("{by} has no history from {from} on: {why:?}"))

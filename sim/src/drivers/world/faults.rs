@@ -3,10 +3,10 @@
 use super::World;
 use super::machine::Machine;
 use super::net::WorldNet;
-use crate::clients::grpc::{Connection, bounded, origin, refusal, send_call};
+use crate::clients::grpc::{Connection, bounded, disarm, origin, refusal, send_call};
 use crate::judge::availability::effects::{Cue, Effect, NO_COPY, NO_DATA, NO_LEADER};
 use crate::judge::invariants::takeover;
-use crate::language::{Action, Target};
+use crate::language::{Action, Target, Tuning};
 use crate::machine::device::Device;
 use crate::machine::faults::ResolvedAction;
 use crate::machine::member::name;
@@ -62,6 +62,11 @@ impl World {
                 let can_start = these.iter().any(|at| self.machines[*at].can_start());
                 self.each(these, Effect::of_change(can_start), World::start)
             }
+            Action::Restart(_) | Action::RestartWith(..) => {
+                let is_member = these.iter().any(|at| self.belongs(&self.machines[*at]));
+                let flags = resolved.action.new_flags();
+                self.each(these, Effect::of_change(is_member), |world, it| world.restart(it, flags))
+            }
             Action::Pause(_, time) => {
                 let until = self.context.now.get().after(time);
                 self.each(these, on_processes, |_, it| it.suspended_until.set(until))
@@ -84,6 +89,7 @@ impl World {
             Action::MoveLeader(_) => self.transfer(this),
             Action::Compact => self.compact(),
             Action::Defragment(_) => self.defragment(these),
+            Action::Disarm => self.disarm(),
             Action::Playbook => {
                 self.run_playbook();
                 Effect::Awaits(Cue::Playbook)
@@ -336,7 +342,19 @@ impl World {
         let stop = machine.stop.borrow().clone();
         let Some(stop) = stop else { return self.end_process(machine, false) };
         machine.is_stopping.set(true);
+        machine.is_restarting.set(false);
         stop.trigger();
+    }
+
+    fn restart(&mut self, machine: &Machine, flags: Option<&Tuning>) {
+        if let Some(flags) = flags {
+            machine.flags.replace_with(|before| before.then(flags));
+        }
+        self.stop(machine);
+        match machine.is_stopping.get() {
+            true => machine.is_restarting.set(true),
+            false => self.start(machine),
+        }
     }
 
     /// Checks that a clean stop on a healthy disk has left etcd nothing to execute again.
@@ -429,6 +447,17 @@ impl World {
             });
         }
         Effect::Awaits(Cue::Defragmentation)
+    }
+
+    fn disarm(&mut self) -> Effect {
+        let Some(leader) = self.leader() else { return Effect::Missed(NO_LEADER) };
+        let context = Rc::clone(&self.context);
+        self.send_operator_request(leader, move |line, _| async move {
+            if disarm(line).await.is_ok() {
+                context.on_cue(Cue::Disarming, leader);
+            }
+        });
+        Effect::Awaits(Cue::Disarming)
     }
 
     fn compact(&mut self) -> Effect {

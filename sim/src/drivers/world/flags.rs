@@ -7,6 +7,7 @@ use crate::machine::member::{self, CLUSTER, id, name, url};
 use crate::machine::random::Random;
 use keel_core::members::{Cluster, Member};
 use keel_core::planner::FileOptions;
+use keel_host::Failure;
 use keel_server::Config;
 use keel_server::config::{
     CorruptionChecks, DRAIN, InitialMembership, Listen, MemberConfig, RollbackSetting,
@@ -38,13 +39,18 @@ impl Machine {
         if random.happens(knobs.flags) { self.varied(usual, knobs, &mut random) } else { usual }
     }
 
-    /// Adds the settings that stay the same at each start.
-    pub(super) fn member_config(&self, config: Config, knobs: &Knobs) -> MemberConfig {
+    /// Adds the settings that stay the same at each start, and the scenario's flags.
+    pub(super) fn member_config(
+        &self,
+        config: Config,
+        knobs: &Knobs,
+    ) -> Result<MemberConfig, Failure> {
         let mut config = MemberConfig::new(config);
         config.archive.clone_from(&self.archive.borrow());
         config.leader_priority = knobs.leader_priority(self.at);
         config.redirects_clients = knobs.redirect != 0;
-        config
+        self.flags.borrow().apply(&mut config).map_err(Failure::new)?;
+        Ok(config)
     }
 
     fn rollback(&self, knobs: &Knobs) -> Option<RollbackSetting> {
@@ -86,7 +92,7 @@ impl Machine {
         }
     }
 
-    fn file_options(&self, knobs: &Knobs) -> FileOptions {
+    pub(super) fn file_options(&self, knobs: &Knobs) -> FileOptions {
         let usual = member::file_options(knobs);
         // The same at each start: the simulated device does not let the manifest grow.
         let keeps_more = self.at % 2 == 1;

@@ -6,7 +6,7 @@ use super::context::RunContext;
 use super::disk::WorldDisk;
 use super::leaks::{Leak, entropy};
 use super::net::WorldNet;
-use crate::language::Knobs;
+use crate::language::{Knobs, Tuning};
 use crate::machine::device::Device;
 use crate::machine::member::{id, name};
 use crate::machine::membership::MembershipState;
@@ -85,6 +85,10 @@ pub(super) struct Machine {
     pub(super) stop: RefCell<Option<Stop>>,
     /// Whether the scenario has asked for that.
     pub(super) is_stopping: Cell<bool>,
+    /// Whether the next process starts when that one has stopped.
+    pub(super) is_restarting: Cell<bool>,
+    /// The scenario's flags for its next start.
+    pub(super) flags: RefCell<Tuning>,
     /// The result of the process, if it ended by itself.
     pub(super) ended: RefCell<Option<Result<(), String>>>,
     /// The last state that was checked.
@@ -142,6 +146,8 @@ impl Machine {
             handle: RefCell::default(),
             stop: RefCell::default(),
             is_stopping: Cell::new(false),
+            is_restarting: Cell::new(false),
+            flags: RefCell::default(),
             ended: RefCell::default(),
             looked: RefCell::default(),
             active_peers: RefCell::default(),
@@ -195,6 +201,7 @@ impl Machine {
         self.handle.take();
         self.stop.take();
         self.is_stopping.set(false);
+        self.is_restarting.set(false);
         self.looked.take();
         self.scrub_deadline.take();
         self.active_peers.take();
@@ -313,7 +320,7 @@ impl Machine {
         let config = self.member_config(config, &context.knobs);
         let life = async {
             let recorder = |_, _| Ok(self.recorder.take());
-            let running = start_with_recorder(config, world, Some(&recorder)).await?;
+            let running = start_with_recorder(config?, world, Some(&recorder)).await?;
             self.handle.replace(Some(running.handle().clone()));
             self.stop.replace(Some(running.stopper()));
             running.ended().await

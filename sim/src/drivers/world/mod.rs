@@ -32,6 +32,7 @@ mod net;
 mod observer;
 mod panics;
 mod quiescence;
+mod restore;
 mod roster;
 mod scheduler;
 #[doc(hidden)]
@@ -185,6 +186,7 @@ impl World {
             machines.map(|at| Rc::new(Machine::new(at, &knobs))).collect();
         context.cluster.replace(Arc::new(flags::first_cluster(&knobs)));
         for machine in &machines {
+            machine.flags.replace(scenario.flags.clone());
             if scenario.level == Level::Autopilot {
                 // Its scenarios start the members.
                 machine.should_run.set(false);
@@ -210,6 +212,7 @@ impl World {
             patience: TimeLimit::new(),
             consent: None,
         };
+        world.restore_members();
         for machine in world.machines.iter().filter(|machine| machine.should_run.get()) {
             world.boot(machine.at);
         }
@@ -231,7 +234,8 @@ impl World {
     fn start_clients(&mut self) {
         let (context, knobs) = (&self.context, &self.scenario.knobs);
         let net = WorldNet::of_clients(context);
-        if knobs.holders == 0 {
+        // Snapshots of a large store would be a load that the scenario has not asked for.
+        if knobs.holders == 0 && self.scenario.store_bytes() == 0 {
             self.scheduler.spawn_client(backup::save_snapshots(net.clone()));
         }
         for number in 0..size(knobs.clients) {
@@ -243,8 +247,9 @@ impl World {
             self.scheduler.spawn_client(run_session(net.clone(), number));
         }
         let proxy = watcher::proxy(net.clone(), 0..self.machines.len());
+        let initial = context.committed_history.borrow().initial_revision();
         for number in 0..size(knobs.watchers) {
-            let model = Rc::new(RefCell::new(WatchModel::new(knobs.seed, number as u64)));
+            let model = Rc::new(RefCell::new(WatchModel::new(knobs.seed, number as u64, initial)));
             let watcher = WorldWatcher {
                 context: Rc::clone(context),
                 net: net.clone(),

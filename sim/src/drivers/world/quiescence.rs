@@ -37,7 +37,7 @@ impl World {
         }
         self.update_serving();
         self.await_application()?;
-        let knobs = &self.scenario.knobs;
+        let knobs = self.scenario.judged_knobs();
         let patience =
             knobs.tick * 10 * ELECTIONS + LEASES + CONNECTIONS + self.scenario.own_delays();
         let end = self.context.now.get().after(patience);

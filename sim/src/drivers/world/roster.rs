@@ -210,6 +210,9 @@ impl World {
                 }
             }
         }
+        if machine.is_restarting.get() {
+            machine.restart_at.set(Some(self.context.now.get()));
+        }
         self.end_process(machine, false);
     }
 

@@ -43,6 +43,7 @@ pub(crate) enum Cue {
     Change(MembershipChange),
     Compaction,
     Defragmentation,
+    Disarming,
     Playbook,
     Update,
     Recovery,
@@ -64,6 +65,7 @@ impl Cue {
             Cue::Change(_)
             | Cue::Compaction
             | Cue::Defragmentation
+            | Cue::Disarming
             | Cue::Playbook
             | Cue::Update
             | Cue::Recovery => "the cluster has refused it, or has not answered",

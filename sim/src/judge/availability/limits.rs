@@ -1,4 +1,4 @@
-//! The limits within which a majority must serve. `docs/guides/fault-testing.md` states them for users.
+//! The limits within which a majority must serve. `docs/reference/internals/scenarios.md` states them.
 
 use crate::language::Knobs;
 use crate::machine::faults::{Faults, LinkFaults, MemberFaults};
@@ -110,7 +110,7 @@ impl HealthLimits<'_> {
     }
 
     fn room(&self) -> u64 {
-        (4 << 20) + 8 * self.knobs.segment + 4 * self.bytes_written()
+        (4 << 20) + 8 * self.knobs.segment + 4 * (self.knobs.store_size + self.bytes_written())
     }
 
     /// Each commit takes at least a page of the log.

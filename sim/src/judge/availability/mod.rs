@@ -108,7 +108,7 @@ impl Monitor {
         let machines = scenario.knobs.machines();
         let faults = if bootstraps { Faults::all_down(machines) } else { Faults::none(machines) };
         Monitor {
-            knobs: scenario.knobs.clone(),
+            knobs: scenario.judged_knobs(),
             objectives: scenario.objectives.clone(),
             phases: vec![FaultPhase {
                 from: Instant(0),
@@ -133,6 +133,17 @@ impl Monitor {
     /// Adds an action to the record of faults. Returns its effect, if that record is all that it changes.
     pub(crate) fn on_action(&mut self, now: Instant, action: &ResolvedAction) -> Effect {
         self.effects.begin_action();
+        if let Action::Restart(these) | Action::RestartWith(these, _) = action.action {
+            // The faults end up as they were, but the cluster needs its time to recover.
+            self.record_faults(
+                now,
+                &ResolvedAction { action: Action::Stop(these), ..action.clone() },
+            );
+        }
+        self.record_faults(now, action)
+    }
+
+    fn record_faults(&mut self, now: Instant, action: &ResolvedAction) -> Effect {
         let former = self.faults.clone();
         let is_described = self.faults.apply(now, action);
         let before = self.phases.last().and_then(|phase| phase.faults.as_ref());

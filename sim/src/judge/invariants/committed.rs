@@ -71,6 +71,8 @@ struct ClusterState {
 /// The committed history, as far as any member has applied it.
 #[derive(Clone, Debug, Default)]
 pub struct CommittedHistory {
+    /// The revision of the store that the members have started from, unless that was empty.
+    initial_revision: Option<i64>,
     changes: BTreeMap<(i64, i64), AppliedChange>,
     /// The revisions at which each key changed.
     keys: BTreeMap<String, BTreeSet<(i64, i64)>>,
@@ -83,6 +85,16 @@ pub struct CommittedHistory {
 }
 
 impl CommittedHistory {
+    /// The history of members that start at this revision. It knows nothing of the changes up to there.
+    pub(crate) fn after(revision: i64) -> CommittedHistory {
+        CommittedHistory { initial_revision: Some(revision), ..CommittedHistory::default() }
+    }
+
+    /// The revision before its first change.
+    pub(crate) fn initial_revision(&self) -> i64 {
+        self.initial_revision.unwrap_or(1)
+    }
+
     /// Checks and records what a member applied.
     ///
     /// # Errors
@@ -234,7 +246,7 @@ impl CommittedHistory {
     /// The newest revision with a change.
     #[must_use]
     pub fn last_revision(&self) -> i64 {
-        self.changes.last_key_value().map_or(1, |((main, _), _)| *main)
+        self.changes.last_key_value().map_or(self.initial_revision(), |((main, _), _)| *main)
     }
 
     /// The final value of every key.

@@ -232,7 +232,10 @@ fn check_previous_version(
     let there =
         before.map(|(value, at)| (value.to_owned(), at)).filter(|_| seen.watch_request.prev_kv);
     let gone = observed.prev.is_none() && compactions.iter().any(|revision| *revision >= main);
-    if observed.prev == there || gone {
+    // A key of the initial store goes with its lease.
+    let is_initial = |(_, at): &(String, i64)| *at <= canon.initial_revision();
+    let is_unknown = before.is_none() && observed.prev.as_ref().is_some_and(is_initial);
+    if observed.prev == there || gone || is_unknown {
         return Ok(());
     }
     let what = format!("{observed:?} has another previous version than {there:?}");

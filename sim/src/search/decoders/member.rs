@@ -3,8 +3,9 @@
 //!
 //! Its time advances whenever nothing else happens, so that every wait ends.
 
-use super::state::{assert_transferable, block_on, boot};
+use super::state::{assert_transferable, boot};
 use crate::language::Knobs;
+use crate::machine::executor::block_on;
 use crate::machine::member::{CLUSTER, INLINE_PASSWORD_THREADS, config, id, url};
 use http::{HeaderMap, Method, Request, Response, Uri};
 use hyper::body::{Body as HttpBody, Frame};

@@ -3,9 +3,10 @@
 use super::Decoder;
 use super::databases::sample;
 use super::samples::operations;
-use super::state::{block_on, boot};
+use super::state::boot;
 use super::streams::messages;
 use crate::language::Knobs;
+use crate::machine::executor::block_on;
 use crate::machine::member::{CLUSTER, config, id, parse_entry};
 use bytes::Bytes;
 use keel_core::entry::{EntryKind, RawEntry};

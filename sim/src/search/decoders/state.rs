@@ -1,5 +1,6 @@
 //! Transfers a member's state in different formats, and checks that it stays the same.
 
+use crate::machine::executor::block_on;
 use crate::machine::member::{CLUSTER, id, name, url};
 use keel_core::Boot;
 use keel_core::command::{Keys, Range};
@@ -9,8 +10,6 @@ use keel_wire::files::MemorySpill;
 use keel_wire::files::bbolt::{Contents, export};
 use keel_wire::files::restore::restore_database;
 use keel_wire::messages::bootstrap;
-use std::pin::pin;
-use std::task::{Context, Poll, Waker};
 
 /// Bytes of a database that are exported at once.
 const PIECE: usize = 64 * 1024;
@@ -58,15 +57,4 @@ pub(super) fn assert_transferable(state: &Checkpoint) {
         observable_state(state),
         "the state is another one there"
     );
-}
-
-/// Runs a future that never waits but only yields.
-pub(super) fn block_on<T>(future: impl Future<Output = T>) -> T {
-    let mut future = pin!(future);
-    let mut cx = Context::from_waker(Waker::noop());
-    loop {
-        if let Poll::Ready(done) = future.as_mut().poll(&mut cx) {
-            return done;
-        }
-    }
 }
