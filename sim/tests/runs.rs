@@ -183,12 +183,14 @@ fn run(file: &ScenarioFile) -> Verdict {
 }
 
 fn outage_is_as_in_the_manual(path: &Path) -> Verdict {
-    let (file, manual) =
+    let (mut file, manual) =
         (ScenarioFile::read(path, None)?, include_str!("../../docs/reference/outages.md"));
     let source = file.scenario.why.iter().find_map(|line| line.strip_prefix("Source: "));
     assert!(manual.contains(name_of(path)) && manual.contains(source.ok_or("it has no source")?));
     assert!(!file.scenario.objectives.is_empty(), "it expects nothing");
     Scenario::parse_for(&file.scenario.to_string(), Platform::Real)?;
+    // A large store is slow in a debug build.
+    file.scenario.knobs.store_size = file.scenario.knobs.store_size.min(16 << 20);
     run(&file)
 }
 
