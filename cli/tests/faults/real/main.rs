@@ -3,5 +3,6 @@
 mod effects;
 mod exec;
 mod faults;
+mod rehearsal;
 mod sandbox;
 mod servers;

@@ -57,8 +57,25 @@ impl Sandbox {
 
     /// A command of `keel-sim` for the scenario, by the user whose Go and Python the tests have.
     pub(crate) fn command(&self, verb: &str) -> Command {
-        let mut command = keel_testing::command(self.path("keel-sim"));
-        command.args([verb, "scenario.txt"]).stdin(Stdio::null());
+        self.command_of(&self.path("keel-sim"), [verb, "scenario.txt"])
+    }
+
+    /// A shell that runs these lines until one fails.
+    pub(crate) fn shell(&self, lines: &str) -> Command {
+        let mut shell = self.command_of(Path::new("sh"), ["-ec", lines]);
+        shell.env("PATH", self.search_path());
+        shell
+    }
+
+    /// A `PATH` with our programs.
+    pub(crate) fn search_path(&self) -> String {
+        let rest = std::env::var("PATH").expect("it is set");
+        format!("{}:{rest}", ours().parent().expect("it has a folder").display())
+    }
+
+    fn command_of(&self, program: &Path, words: [&str; 2]) -> Command {
+        let mut command = keel_testing::command(program);
+        command.args(words).stdin(Stdio::null());
         command.current_dir(&self.0).env("TMPDIR", self.path("tmp"));
         command
     }
