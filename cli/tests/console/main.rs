@@ -7,7 +7,8 @@ use base64::engine::general_purpose::STANDARD;
 use browser::Page;
 use keel_testing::autopilot::Places;
 use keel_testing::calls::put;
-use keel_testing::server::Server;
+use keel_testing::cluster::with_cluster;
+use keel_testing::server::{Server, Signal};
 use keel_testing::tool::{RunningTool, etcdctl};
 use keel_testing::{block_on, cannot_run, ours};
 use serde_json::{Value, json};
@@ -16,7 +17,7 @@ use std::net::TcpStream;
 
 /// The console of a server. Ends when dropped.
 struct Console {
-    _program: RunningTool,
+    program: RunningTool,
     url: String,
 }
 
@@ -27,7 +28,7 @@ impl Console {
 
     fn at(endpoint: &str, flags: &[&str]) -> Console {
         let mut program = etcdctl(endpoint).args("console").spawn(flags);
-        Console { url: program.next_lines(1).remove(0), _program: program }
+        Console { url: program.next_lines(1).remove(0), program }
     }
 
     /// The address, and the secret.
@@ -211,8 +212,75 @@ fn the_page_tells_what_is_not_there_or_not_allowed() {
         page.click("Change").await;
         page.until(&shows("notice", "etcdserver: permission denied"), true).await;
         server.stop();
-        page.until("document.getElementById('members-notice').textContent !== ''", true).await;
+        page.until(&shows("members", "does not answer"), true).await;
         assert_eq!(page.value(EDITOR).await, "typed");
+    });
+}
+
+#[test]
+fn the_page_shows_nothing_old_as_current() {
+    let Some(program) = browser::installed() else {
+        cannot_run("there is no Chromium that starts here");
+    };
+    with_cluster(3, &[], async |cluster| {
+        let healthy = "document.querySelectorAll('#members .good').length";
+        let is_outdated = "document.getElementById('members-view').matches('.outdated')";
+        let console = Console::at(&cluster.addrs()[..2].join(","), &[]);
+        let mut page = Page::open(&program, &console.url).await;
+        page.until(healthy, 3).await;
+
+        // The first endpoint freezes. The others are still shown, and the second one serves the keys.
+        cluster.members[0].signal(Signal::STOP);
+        page.until(&shows("members", "does not answer"), true).await;
+        page.until(healthy, 2).await;
+        put(cluster.addr(1), "written-meanwhile", "v").await;
+        page.click("List prefix").await;
+        page.until(&shows("tree", "written-meanwhile"), true).await;
+        page.until("document.getElementById('source').textContent", "").await;
+
+        cluster.members[2].signal(Signal::STOP);
+        page.until(&shows("warnings", "No leader is known"), true).await;
+        page.until(&shows("source", "may be outdated: its member has no leader"), true).await;
+        [0, 2].into_iter().for_each(|at| cluster.members[at].signal(Signal::CONT));
+        page.until(healthy, 3).await;
+
+        console.program.signal(Signal::STOP);
+        page.until(is_outdated, true).await;
+        page.until(&shows("members-notice", "Not current"), true).await;
+        console.program.signal(Signal::CONT);
+        page.until(is_outdated, false).await;
+    });
+}
+
+#[test]
+fn the_page_explains_a_full_quota_and_its_commands_cure_it() {
+    let Some(program) = browser::installed() else {
+        cannot_run("there is no Chromium that starts here");
+    };
+    let server = Server::start_with(&ours(), &["--quota-backend-bytes=500000"]);
+    let value = "v".repeat(50_000);
+    let written =
+        (0..20).take_while(|_| server.ctl().run(&["put", "big", &value]).status.success());
+    let old_versions = written.count() - 1;
+    let console = Console::start(&server, &[]);
+    block_on(async {
+        let mut page = Page::open(&program, &console.url).await;
+        page.until(&shows("alarms", "the quota is full on default"), true).await;
+        let percent = 100 * old_versions / (old_versions + 1);
+        let share = format!("history was {percent} % of the data: {old_versions} old versions");
+        page.until(&shows("space", &share), true).await;
+        let top = server.ctl().ok("top --once --interval=10ms");
+        assert!(top.contains("The alarm NOSPACE is raised: the quota is full"), "{top}");
+
+        let cure = page.value("document.querySelector('.alarm pre').textContent").await;
+        for line in cure.as_str().expect("text").lines() {
+            let command = line.split('#').next().and_then(|it| it.strip_prefix("etcdctl "));
+            server.ctl().ok(command.expect("each line is a command"));
+        }
+        page.until("document.getElementById('alarms').textContent", "").await;
+        page.click("Measure").await;
+        page.until(&shows("space", "history was 0 %"), true).await;
+        server.ctl().ok(&["put", "big", &value]);
     });
 }
 

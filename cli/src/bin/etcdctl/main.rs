@@ -9,6 +9,7 @@ mod auth;
 mod autopilot;
 mod check;
 mod client;
+mod cluster_state;
 mod connect;
 mod console;
 mod discovery;

@@ -23,8 +23,15 @@ impl MemberHealth {
 
     /// Adds keel's version to that of the API. It is for people, since scripts compare versions.
     pub(super) fn name_implementation(&mut self) {
-        if let Some(own) = self.keel_version.take() {
-            self.status.version = format!("{} (keel {own})", self.status.version);
+        self.status.version = self.full_version();
+        self.keel_version = None;
+    }
+
+    /// The version of the API, and keel's own.
+    pub(super) fn full_version(&self) -> String {
+        match &self.keel_version {
+            Some(own) => format!("{} (keel {own})", self.status.version),
+            None => self.status.version.clone(),
         }
     }
 

@@ -1,13 +1,11 @@
 //! `top`: what the clients of a cluster do at this moment, and how its members are.
 
 mod layout;
-mod metrics;
 mod report;
 mod sample;
 mod screen;
 mod written;
 
-pub(super) use metrics::{MetricsPage, Safeguards};
 pub(super) use sample::{counts, is_keel};
 pub(super) use written::{prefix, watch_all_keys};
 

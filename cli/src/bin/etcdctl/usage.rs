@@ -1,6 +1,7 @@
 //! `usage`: which keys take up the space of a cluster.
 
 use super::client::CtlClient;
+use super::cluster_state::alarms::{Alarm, space_cure};
 use super::endpoint::DENIED;
 use super::key_history::{self, CHEAP, KeyHistory, KeyRange};
 use super::key_pages::{KeyPages, prefix_of};
@@ -12,6 +13,7 @@ use keel_tools::formats::{NO_FIELDS, NO_PROTOBUF, human};
 use keel_tools::key_usage::{UsageCounter, UsageFormat, UsageReport, UsageRows, UsageSpace};
 use keel_tools::progress;
 use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
+use prost::Message;
 use serde_json::{Value, json};
 use std::ffi::OsString;
 
@@ -67,9 +69,9 @@ pub(super) async fn run(
     };
     let mut counter = UsageCounter::new(&prefix, &args.rows, is_counted);
     if is_counted {
-        count_history(client, &range, &store, &mut counter).await?;
+        each_old_version(client, &range, &store, |kv| counter.add_old(&kv.key, size(kv))).await?;
     }
-    count_living(pages, first, &mut counter).await?;
+    each_living_key(pages, first, |kv| counter.add_living(&kv.key, size(kv), kv.version)).await?;
     let usage = counter.end();
     // What a prefix holds says nothing about the rest of the store.
     let living = prefix.is_empty().then(|| usage.living_bytes());
@@ -82,6 +84,60 @@ pub(super) async fn run(
         eprintln!("\n{}", store.cure(living));
     }
     Ok(())
+}
+
+/// How the data of a store divides into current keys and history.
+pub(super) struct SpaceShares {
+    pub(super) revision: i64,
+    pub(super) compacted: i64,
+    /// The space in use, if the user may know it.
+    pub(super) in_use: Option<i64>,
+    pub(super) living: VersionTotals,
+    /// `None` if reading the history would delay an etcd's writes.
+    pub(super) history: Option<VersionTotals>,
+}
+
+/// The sums over some versions of keys.
+#[derive(Clone, Copy, Default)]
+pub(super) struct VersionTotals {
+    pub(super) versions: u64,
+    /// Their keys and values, as `usage` shows them.
+    pub(super) bytes: u64,
+    /// What they take in a database, where a small version takes many times its key and value.
+    pub(super) stored_bytes: u64,
+}
+
+impl VersionTotals {
+    /// The revision and the header that etcd's database has for each version, in bytes.
+    const OVERHEAD: u64 = 17 + 16;
+
+    fn add(&mut self, kv: &mvccpb::KeyValue) {
+        self.versions += 1;
+        self.bytes += size(kv);
+        self.stored_bytes += kv.encoded_len() as u64 + VersionTotals::OVERHEAD;
+    }
+}
+
+/// Counts all keys as `usage --consistency s` does, and keeps only the totals.
+pub(super) async fn space_shares(client: &CtlClient) -> Result<SpaceShares, ExitError> {
+    let mut pages = KeyPages::new(client, b"", "s", false)?;
+    let (status, range) = (status(client).await?, KeyRange::of_prefix(b""));
+    let first = pages.next_with_values().await?;
+    let (revision, compacted) =
+        (pages.header.revision, key_history::compacted(client, &range).await?);
+    let store = StoreFacts { revision, compacted: Some(compacted), status };
+    let mut history = is_history_cheap(client, &store).await.then(VersionTotals::default);
+    if let Some(history) = &mut history {
+        each_old_version(client, &range, &store, |kv| history.add(kv)).await?;
+    }
+    let mut living = VersionTotals::default();
+    each_living_key(pages, first, |kv| living.add(kv)).await?;
+    let in_use = store.status.map(|status| status.db_size_in_use);
+    Ok(SpaceShares { revision, compacted, in_use, living, history })
+}
+
+fn size(kv: &mvccpb::KeyValue) -> u64 {
+    (kv.key.len() + kv.value.len()) as u64
 }
 
 /// Whether old versions are counted.
@@ -120,11 +176,12 @@ fn explained(failed: ExitError, status: Option<&pb::StatusResponse>) -> ExitErro
     ExitError { line: format!("{}: {advice}", failed.line), ..failed }
 }
 
-async fn count_history(
+/// Goes through the versions that the next compaction removes.
+async fn each_old_version(
     client: &CtlClient,
     range: &KeyRange,
     store: &StoreFacts,
-    counter: &mut UsageCounter,
+    mut count: impl FnMut(&mvccpb::KeyValue),
 ) -> Result<(), ExitError> {
     let compacted = store.compacted.unwrap_or_default();
     let version = store.status.as_ref().map(|status| &status.version[..]);
@@ -133,10 +190,10 @@ async fn count_history(
     while let Some(events) = history.next().await? {
         for event in &events {
             if let Some(old) = &event.prev_kv {
-                counter.add_old(&old.key, (old.key.len() + old.value.len()) as u64);
+                count(old);
             }
             if let (mvccpb::event::EventType::Delete, Some(kv)) = (event.r#type(), &event.kv) {
-                counter.add_old(&kv.key, kv.key.len() as u64);
+                count(kv);
             }
         }
         let last = events.last().map_or(compacted, key_history::revision);
@@ -146,18 +203,15 @@ async fn count_history(
     Ok(())
 }
 
-async fn count_living(
+async fn each_living_key(
     mut pages: KeyPages<'_>,
     first: Option<pb::RangeResponse>,
-    counter: &mut UsageCounter,
+    mut count: impl FnMut(&mvccpb::KeyValue),
 ) -> Result<(), ExitError> {
     let bar = progress::things(pages.total.unsigned_abs(), "keys");
     let mut page = first;
     while let Some(keys) = page {
-        for kv in &keys.kvs {
-            let size = (kv.key.len() + kv.value.len()) as u64;
-            counter.add_living(&kv.key, size, kv.version);
-        }
+        keys.kvs.iter().for_each(&mut count);
         bar.inc(keys.kvs.len() as u64);
         page = pages.next_with_values().await?;
     }
@@ -193,13 +247,12 @@ impl StoreFacts {
 
     /// The names of the alarms that are raised.
     fn alarms(&self) -> Vec<&'static str> {
-        let errors = self.status.as_ref().map_or(&[][..], |status| &status.errors);
-        let is_raised = |alarm: &&str| errors.iter().any(|error| error.contains(alarm));
-        ["NOSPACE", "CORRUPT"].into_iter().filter(is_raised).collect()
+        let raised = self.status.as_ref().map(Alarm::raised).unwrap_or_default();
+        raised.into_keys().map(Alarm::name).collect()
     }
 
     fn is_full(&self) -> bool {
-        self.alarms().contains(&"NOSPACE")
+        self.alarms().contains(&Alarm::NoSpace.name())
     }
 
     /// Says that the figures lack the history, and how much that may be.
@@ -214,17 +267,11 @@ impl StoreFacts {
 
     /// The steps after which a full store takes writes again.
     fn cure(&self, living: Option<u64>) -> String {
-        let size = self.status.as_ref().map_or(0, |status| status.db_size.unsigned_abs());
+        let size = self.status.as_ref().map_or(0, |status| status.db_size);
         let mut text = String::from("The alarm NOSPACE refuses writes. To clear it:\n");
-        let mut revision = self.revision.to_string();
-        if living.is_some_and(|living| living > size / 2) {
-            text += "  # Live keys take most of the space: raise --quota-backend-bytes, or\n";
-            text += "  etcdctl del --prefix PREFIX -w fields   # prints the REVISION\n";
-            revision = String::from("REVISION");
+        for line in space_cure(self.revision, size, living) {
+            text += &format!("  {line}\n");
         }
-        text += &format!("  etcdctl compaction --physical {revision}\n");
-        text += "  etcdctl defrag --cluster                # only an etcd needs it\n";
-        text += "  etcdctl alarm disarm\n";
         text + "--auto-compaction-retention keeps the history from filling the store."
     }
 

@@ -2,14 +2,17 @@
 //! a watch of all keys tells the writes.
 
 use crate::client::CtlClient;
+use crate::cluster_state::ANSWER_TIMEOUT;
 use crate::top;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use keel_tools::exit::ExitError;
 use keel_tools::listing::base64;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+use tokio::time::timeout;
 
 /// The time that a column shows.
 const SPAN: Duration = Duration::from_secs(2);
@@ -33,6 +36,8 @@ struct Counts {
     runs: bool,
     /// Whether reads are counted, too.
     has_reads: bool,
+    /// The endpoints that have not told their calls when they were last asked.
+    silent: Vec<String>,
     looked: Option<Instant>,
     /// Why counting has ended.
     error: Option<ExitError>,
@@ -71,6 +76,7 @@ impl Activity {
             "seconds": SPAN.as_secs(),
             "spans": counts.spans.len(),
             "hasReads": counts.has_reads,
+            "silent": counts.silent,
             "prefixes": prefixes,
         }))
     }
@@ -130,9 +136,14 @@ async fn count_calls(client: &CtlClient, counts: &Mutex<Counts>) -> Result<bool,
     let mut before: Vec<Option<BTreeMap<Bytes, u64>>> = vec![None; members.len()];
     let mut are_counted = false;
     while !lock(counts).is_unseen() {
-        for (member, before) in members.iter().zip(&mut before) {
-            // A member that has stopped counts nothing.
-            let Ok(Some(reported)) = top::counts(member).await else { continue };
+        let asked = members.iter().map(|member| timeout(ANSWER_TIMEOUT, top::counts(member)));
+        let mut silent = Vec::new();
+        let answers = client.endpoints.iter().zip(join_all(asked).await);
+        for ((endpoint, answer), before) in answers.zip(&mut before) {
+            let Ok(Ok(Some(reported))) = answer else {
+                silent.push(endpoint.clone());
+                continue;
+            };
             let now: BTreeMap<Bytes, u64> =
                 reported.prefixes.into_iter().map(|one| (one.name, one.calls)).collect();
             let mut counts = lock(counts);
@@ -151,6 +162,7 @@ async fn count_calls(client: &CtlClient, counts: &Mutex<Counts>) -> Result<bool,
         if !are_counted {
             return Ok(false);
         }
+        lock(counts).silent = silent;
         tokio::time::sleep(SPAN).await;
     }
     Ok(true)
@@ -160,7 +172,7 @@ async fn count_calls(client: &CtlClient, counts: &Mutex<Counts>) -> Result<bool,
 async fn count_writes(client: &CtlClient, counts: &Mutex<Counts>) -> Result<(), ExitError> {
     let mut watcher = top::watch_all_keys(client);
     loop {
-        let update = tokio::time::timeout(SPAN, watcher.next()).await;
+        let update = timeout(SPAN, watcher.next()).await;
         let mut counts = lock(counts);
         if counts.is_unseen() {
             return Ok(());

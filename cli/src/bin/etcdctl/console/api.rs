@@ -3,7 +3,7 @@
 use super::activity::Activity;
 use super::cluster::ClusterView;
 use super::value::Secrets;
-use super::{autopilot, key, leases, search, tree, users};
+use super::{autopilot, key, leases, search, space, tree, users};
 use crate::client::CtlClient;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -25,7 +25,7 @@ impl Api {
     }
 
     pub(super) async fn call(&self, path: &str, arguments: &Value) -> Result<Value, ExitError> {
-        let client = &self.client;
+        let client = &self.cluster.source();
         let bytes = |name| bytes_of(arguments, name);
         let text = |name: &str| arguments[name].as_str().unwrap_or_default();
         let is_set = |name: &str| arguments[name] == true;
@@ -33,12 +33,13 @@ impl Api {
         let secrets = if is_set("reveal") { Secrets::Revealed } else { Secrets::Hidden };
         match path {
             "/session" => Ok(json!({
-                "endpoints": client.endpoints,
+                "endpoints": self.client.endpoints,
                 "user": users::current(client),
                 "readOnly": self.is_read_only,
             })),
-            "/cluster" => self.cluster.state().await,
-            "/autopilot" => Ok(autopilot::status(client).await),
+            "/cluster" => self.cluster.state(arguments["living"].as_u64()).await,
+            "/space" => space::shares(client).await,
+            "/autopilot" => Ok(autopilot::status(&self.cluster.responsive()).await),
             "/activity" => self.activity.so_far(),
             "/level" => {
                 tree::level(client, &bytes("prefix")?, &bytes("from")?, is_set("sizes")).await

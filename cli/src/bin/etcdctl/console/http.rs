@@ -22,13 +22,14 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 
 /// The page and what it consists of: path, type and text.
-const FILES: [(&str, &str, &str); 9] = [
+const FILES: [(&str, &str, &str); 10] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
     ("/main.js", SCRIPT, include_str!("page/main.js")),
     ("/common.js", SCRIPT, include_str!("page/common.js")),
     ("/text.js", SCRIPT, include_str!("page/text.js")),
     ("/cluster.js", SCRIPT, include_str!("page/cluster.js")),
+    ("/space.js", SCRIPT, include_str!("page/space.js")),
     ("/tree.js", SCRIPT, include_str!("page/tree.js")),
     ("/key.js", SCRIPT, include_str!("page/key.js")),
     ("/lists.js", SCRIPT, include_str!("page/lists.js")),

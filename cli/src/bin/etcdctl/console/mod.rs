@@ -12,6 +12,7 @@ mod http;
 mod key;
 mod leases;
 mod search;
+mod space;
 mod tree;
 mod users;
 mod value;

@@ -1,8 +1,9 @@
 //! What happened between two samples.
 
 use super::layout::{ReportList, ReportText, UNKNOWN};
-use super::metrics::{RECEIVED, SENT, SYNC_SECONDS, SYNCS, Safeguards, WATCHES};
-use super::sample::{MemberSample, Sample};
+use super::sample::Sample;
+use crate::cluster_state::MemberState;
+use crate::cluster_state::metrics::{RECEIVED, SENT, SYNC_SECONDS, SYNCS, Safeguards, WATCHES};
 use crate::fields::plain;
 use keel_tools::formats::human;
 use keel_tools::listing::{JsonBytes, shown, shown_up_to};
@@ -63,11 +64,11 @@ impl LoadReport {
     ) -> LoadReport {
         let (mut methods, mut prefixes, mut clients) = (Tallies::new(), written, Tallies::new());
         let (mut slowest, mut held_back) = (Vec::new(), Vec::new());
-        for member in &now.members {
-            let earlier = before.members.iter().find(|other| other.endpoint == member.endpoint);
-            match &member.counts {
+        for member in now.state.members() {
+            let earlier = before.same_as(member);
+            match now.counts_of(member) {
                 Some(counts) => {
-                    let earlier = earlier.and_then(|earlier| earlier.counts.as_ref());
+                    let earlier = before.counts_of(member);
                     let earlier = earlier.filter(|one| one.counted_ms <= counts.counted_ms);
                     let path = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
                     let of = |counts: &keelpb::TopResponse| by_name(&counts.methods, path);
@@ -80,7 +81,7 @@ impl LoadReport {
                     held_back.extend(counts.held_back.iter().cloned());
                 }
                 None => {
-                    let calls = |one: &MemberSample| {
+                    let calls = |one: &MemberState| {
                         let calls = one.metrics.calls.iter();
                         calls.map(|(method, calls)| (method.clone(), (*calls, 0))).collect()
                     };
@@ -94,17 +95,12 @@ impl LoadReport {
         slowest.truncate(most);
         held_back.sort_by_key(|client| Reverse((client.refused, client.waited)));
         held_back.truncate(most);
-        let newest = now.members.iter().filter_map(|member| member.status.as_ref().ok());
-        let newest = newest.map(|status| status.raft_index).max().unwrap_or_default();
         let seconds = now.at.duration_since(before.at).as_secs_f64();
-        let members = now.members.iter().map(|member| {
-            let earlier = before.members.iter().find(|other| other.endpoint == member.endpoint);
-            MemberLoad::of(member, earlier, newest, seconds)
-        });
+        let members = now.state.members().map(|it| MemberLoad::of(it, now, before, seconds));
         LoadReport {
             seconds,
             leases: now.leases,
-            safeguards: Safeguards::of(now.members.iter().map(|member| &member.metrics)),
+            safeguards: now.state.safeguards(),
             warnings: warnings(now),
             members: members.collect(),
             has_bytes: now.has_counts(),
@@ -230,35 +226,23 @@ impl LoadReport {
 }
 
 impl MemberLoad {
-    fn of(
-        now: &MemberSample,
-        before: Option<&MemberSample>,
-        newest: u64,
-        seconds: f64,
-    ) -> MemberLoad {
+    fn of(now: &MemberState, sample: &Sample, before: &Sample, seconds: f64) -> MemberLoad {
         let value = |name| now.metrics.values.get(name).copied();
         let growth = |name| {
-            let before = before?.metrics.values.get(name)?;
+            let before = before.same_as(now)?.metrics.values.get(name)?;
             value(name).map(|now| (now - before).max(0.0))
         };
-        let status = now.status.as_ref().cloned().unwrap_or_default();
-        let id = status.header.unwrap_or_default().member_id;
-        let mut errors = status.errors;
-        errors.extend(now.status.as_ref().err().cloned());
-        let refused = now.refused.as_ref();
+        let status = now.status().cloned().unwrap_or_default();
+        let mut errors = now.errors();
+        let refused = sample.counts.get(&now.endpoint).and_then(|counts| counts.as_ref().err());
         errors.extend(refused.map(|why| format!("does not report client activity: {why}")));
         let syncs = growth(SYNCS).filter(|syncs| *syncs > 0.0);
         let rate = |name| growth(name).map(|bytes| bytes / seconds.max(0.001));
         MemberLoad {
             endpoint: now.endpoint.clone(),
-            id,
-            role: match (status.leader == id, status.is_learner) {
-                _ if now.status.is_err() => "unknown",
-                (true, _) => "leader",
-                (false, true) => "learner",
-                (false, false) => "follower",
-            },
-            lag: newest.saturating_sub(status.raft_applied_index),
+            id: now.id().unwrap_or_default(),
+            role: now.role(),
+            lag: sample.state.lag(&status),
             size: [status.db_size, status.db_size_in_use, status.db_size_quota],
             watches: value(WATCHES).map(|watches| watches as u64),
             sync: growth(SYNC_SECONDS).zip(syncs).map(|(took, syncs)| 1000.0 * took / syncs),
@@ -317,17 +301,14 @@ impl MemberLoad {
 }
 
 fn warnings(sample: &Sample) -> Vec<String> {
-    let leaders: Vec<bool> = sample.members.iter().filter_map(MemberSample::has_leader).collect();
-    let (answering, all) = (leaders.len(), sample.members.len());
-    let no_leader = (!leaders.contains(&true))
-        .then(|| format!("No leader is known. Endpoints that answer: {answering} of {all}."));
+    let alarms = sample.state.alarms().into_iter().map(|(alarm, members)| {
+        alarm.meaning(&Vec::from_iter(members.iter().map(|id| format!("{id:x}"))))
+    });
     let unlisted = sample
         .unlisted
         .as_ref()
         .map(|why| format!("Only the given endpoints are shown: {}", plain(why.as_bytes())));
-    // Without a leader, each member would say the same.
-    let sick = sample.members.iter().filter(|_| leaders.contains(&true));
-    no_leader.into_iter().chain(sick.filter_map(|it| it.sickness.clone())).chain(unlisted).collect()
+    sample.state.warnings().into_iter().chain(alarms).chain(unlisted).collect()
 }
 
 fn by_name<K: Ord>(tallies: &[keelpb::Tally], name: impl Fn(&[u8]) -> K) -> Tallies<K> {
@@ -386,6 +367,8 @@ fn rounded(value: f64) -> f64 {
 mod tests {
     use super::super::layout::ListStyle;
     use super::*;
+    use crate::cluster_state::ClusterState;
+    use crate::cluster_state::metrics::MetricsPage;
     use keel_wire::messages::pb::etcdserverpb as pb;
     use std::time::{Duration, Instant};
 
@@ -407,9 +390,7 @@ mod tests {
             slowest: Vec::new(),
             held_back: Vec::new(),
         });
-        let header = Some(pb::ResponseHeader { member_id: 0x1f, ..Default::default() });
         let status = pb::StatusResponse {
-            header,
             leader: 0x1f,
             raft_index: 9,
             raft_applied_index: 7,
@@ -417,18 +398,14 @@ mod tests {
             db_size_quota: 100,
             ..Default::default()
         };
-        let mut metrics = super::super::MetricsPage::default();
+        let mut metrics = MetricsPage::default();
         metrics.values.extend([(SYNCS, calls as f64), (SYNC_SECONDS, calls as f64 / 500.0)]);
         metrics.calls.insert(String::from("/etcdserverpb.KV/Range"), calls);
-        let member = MemberSample {
-            sickness: None,
-            endpoint: String::from("a:1"),
-            status: Ok(status),
-            counts,
-            refused: None,
-            metrics,
-        };
-        Sample { at, members: vec![member], leases: Some(3), unlisted: None }
+        let member = MemberState { metrics, ..MemberState::answering("a:1", 0x1f, status) };
+        let counts = counts.map(|counts| (member.endpoint.clone(), Ok(counts)));
+        let (state, counts) =
+            (ClusterState { endpoints: vec![member] }, counts.into_iter().collect());
+        Sample { at, state, counts, leases: Some(3), unlisted: None }
     }
 
     #[test]

@@ -1,22 +1,15 @@
 //! Asks members for their counts, all at the same time.
 
-use super::metrics::MetricsPage;
 use crate::client::CtlClient;
+use crate::cluster_state::{ANSWER_TIMEOUT, ClusterState, MemberState};
 use crate::endpoint::DENIED;
-use crate::login::Identity;
-use crate::member_health::MemberHealth;
+use futures_util::future::join_all;
 use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::{etcdserverpb as pb, keelpb};
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
-use tokio::task::{JoinSet, LocalSet};
+use std::collections::BTreeMap;
+use std::time::Instant;
 use tokio::time::timeout;
 use tonic::Code;
-
-/// Timeout for an answer of a member: the others are shown meanwhile.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// What is said of a member that runs, and cannot let a user in.
-const NO_LOGIN: &str = "it has no leader, which a login needs";
 
 /// The calls that a sample makes.
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
@@ -39,24 +32,13 @@ struct SampledMember {
 /// What the members have counted up to a moment.
 pub(super) struct Sample {
     pub(super) at: Instant,
-    pub(super) members: Vec<MemberSample>,
+    pub(super) state: ClusterState,
+    /// What the clients do, by endpoint, or why a member does not tell it to this user. An etcd is missing.
+    pub(super) counts: BTreeMap<String, Result<keelpb::TopResponse, String>>,
     /// The number of leases, if the user may know it.
     pub(super) leases: Option<usize>,
     /// Why other members of the cluster may be missing.
     pub(super) unlisted: Option<String>,
-}
-
-/// What one member has counted.
-pub(super) struct MemberSample {
-    pub(super) endpoint: String,
-    pub(super) status: Result<pb::StatusResponse, String>,
-    /// The line that names it, if it is sick.
-    pub(super) sickness: Option<String>,
-    /// `None` if the member does not tell what its clients do.
-    pub(super) counts: Option<keelpb::TopResponse>,
-    /// Why it does not tell it to this user.
-    pub(super) refused: Option<String>,
-    pub(super) metrics: MetricsPage,
 }
 
 impl Members {
@@ -78,38 +60,31 @@ impl Members {
 
     /// What all members have counted.
     pub(super) async fn sample(&mut self) -> Sample {
-        let tasks = LocalSet::new();
-        let mut asked = JoinSet::new();
-        for (at, member) in self.each.iter().enumerate() {
-            let client = member.client.clone();
-            asked.spawn_local_on(async move { (at, MemberSample::of(&client).await) }, &tasks);
-        }
-        let answers: BTreeMap<_, _> = tasks.run_until(asked.join_all()).await.into_iter().collect();
-        let mut members: Vec<MemberSample> = answers.into_values().collect();
+        let mut state = ClusterState::ask(self.each.iter().map(|member| &member.client)).await;
+        let asked = self.each.iter().zip(&state.endpoints).filter(|(_, it)| it.health.is_ok());
+        let asked = asked.map(async |(member, state)| {
+            let counts = counts(&member.client).await.map_err(|failed| failed.line);
+            Some((state.endpoint.clone(), counts.transpose()?))
+        });
+        let counts = join_all(asked).await.into_iter().flatten().collect();
         let at = Instant::now();
-        for (member, sample) in self.each.iter_mut().zip(&mut members) {
-            member.leave_out_own_calls(sample);
+        for (member, state) in self.each.iter_mut().zip(&mut state.endpoints) {
+            member.leave_out_own_calls(state);
         }
-        let leases = match members.iter().position(|member| member.has_leader() == Some(true)) {
+        let leases = match state.endpoints.iter().position(|it| it.has_leader() == Some(true)) {
             Some(there) => self.each[there].leases().await,
             None => None,
         };
-        // A member with several URLs counts once.
-        let mut ids = BTreeSet::new();
-        members.retain(|member| {
-            let header = member.status.as_ref().ok().and_then(|status| status.header);
-            header.is_none_or(|header| ids.insert(header.member_id))
-        });
         let unlisted = self.unlisted.as_ref().map(|failed| failed.line.clone());
-        Sample { at, members, leases, unlisted }
+        Sample { at, state, counts, leases, unlisted }
     }
 
     /// Fails if no member has told how it is.
     pub(super) fn reached(&self, sample: &Sample) -> Result<(), ExitError> {
-        if sample.members.iter().any(|member| member.has_leader().is_some()) {
+        if sample.state.members().any(|member| member.has_leader().is_some()) {
             return Ok(());
         }
-        let why = sample.members.iter().find_map(|member| member.status.clone().err());
+        let why = sample.state.members().find_map(|member| member.health.as_ref().err().cloned());
         Err(self.unlisted.clone().unwrap_or_else(|| ExitError::new(why.unwrap_or_default())))
     }
 }
@@ -126,15 +101,16 @@ async fn cluster_endpoints(client: &CtlClient) -> Result<Vec<String>, ExitError>
 }
 
 impl SampledMember {
-    fn leave_out_own_calls(&mut self, sample: &mut MemberSample) {
-        for method in [STATUS, TOP] {
-            *self.own_calls.entry(method).or_default() += u64::from(sample.status.is_ok());
-        }
+    /// The metrics were read after this sample's call of `Status`, and before that of `Top`.
+    fn leave_out_own_calls(&mut self, state: &mut MemberState) {
+        let answers = u64::from(state.health.is_ok());
+        *self.own_calls.entry(STATUS).or_default() += answers;
         for (method, own) in &self.own_calls {
-            if let Some(calls) = sample.metrics.calls.get_mut(*method) {
+            if let Some(calls) = state.metrics.calls.get_mut(*method) {
                 *calls = calls.saturating_sub(*own);
             }
         }
+        *self.own_calls.entry(TOP).or_default() += answers;
     }
 
     async fn leases(&mut self) -> Option<usize> {
@@ -148,53 +124,17 @@ impl SampledMember {
 impl Sample {
     /// Whether every member that answers counts what its clients do.
     pub(super) fn has_counts(&self) -> bool {
-        self.members.iter().all(|member| member.status.is_err() || member.counts.is_some())
-    }
-}
-
-impl MemberSample {
-    async fn of(member: &CtlClient) -> MemberSample {
-        let endpoint = member.endpoints.first().cloned().unwrap_or_default();
-        let status = timeout(ANSWER_TIMEOUT, MemberHealth::ask(member)).await;
-        let status = status.unwrap_or_else(|_| Err(ExitError::new("context deadline exceeded")));
-        if let Err(failed) = status {
-            // A login needs a quorum, and the metrics need no login.
-            let metrics = match member.identity() {
-                Identity::User(_) => MetricsPage::of(member).await,
-                _ => MetricsPage::default(),
-            };
-            let why = if metrics.lacks_leader() { NO_LOGIN.to_owned() } else { failed.line };
-            return MemberSample {
-                endpoint,
-                status: Err(why),
-                sickness: None,
-                counts: None,
-                refused: None,
-                metrics,
-            };
-        }
-        let sickness = status.as_ref().ok().and_then(|health| health.warning(&endpoint));
-        let status = status.map(|health| health.status).map_err(|failed| failed.line);
-        let (counts, refused) = match counts(member).await {
-            Ok(counts) => (counts, None),
-            Err(failed) => (None, Some(failed.line)),
-        };
-        MemberSample {
-            endpoint,
-            status,
-            sickness,
-            counts,
-            refused,
-            metrics: MetricsPage::of(member).await,
-        }
+        self.state.members().all(|it| it.health.is_err() || self.counts_of(it).is_some())
     }
 
-    /// `None` if the member does not tell it.
-    pub(super) fn has_leader(&self) -> Option<bool> {
-        match &self.status {
-            Ok(status) => Some(status.leader != 0),
-            Err(_) => self.metrics.lacks_leader().then_some(false),
-        }
+    /// `None` if the member does not tell what its clients do.
+    pub(super) fn counts_of(&self, member: &MemberState) -> Option<&keelpb::TopResponse> {
+        self.counts.get(&member.endpoint)?.as_ref().ok()
+    }
+
+    /// This sample's state of the endpoint of another one.
+    pub(super) fn same_as(&self, member: &MemberState) -> Option<&MemberState> {
+        self.state.endpoints.iter().find(|other| other.endpoint == member.endpoint)
     }
 }
 

@@ -1,5 +1,10 @@
 // Calls and elements. What comes from the cluster only becomes text nodes, never markup.
 
+// The milliseconds between two rounds of a repeated call.
+const PAUSE = 1000;
+// How long a round's result counts as current: a pause, and the console's wait for a member that hangs.
+const RECENT = 4500;
+
 export const byId = (id) => document.getElementById(id);
 
 // What the command line has said; it is filled before anything is shown.
@@ -28,16 +33,43 @@ export async function attempt(work) {
   }
 }
 
-// Repeats work while the page is visible; the next round begins after the one before.
-export async function repeat(work, notice, pause) {
-  try {
-    if (!document.hidden) await work();
-    byId(notice).textContent = "";
-  } catch (error) {
-    byId(notice).textContent = error.message;
-  }
-  setTimeout(() => repeat(work, notice, pause), pause);
+// Repeats work while the page is visible; the next round begins after the one before. The section with this id shows
+// the result, and is marked as outdated whenever that is not recent: after a failure, while the console hangs, and
+// when the page was hidden or the computer asleep.
+export function repeat(work, id) {
+  const [section, notice] = [byId(id), byId(id).querySelector("[role=status]")];
+  let [shownAt, failure] = [null, ""];
+  const mark = () => {
+    const isOutdated = shownAt !== null && (failure !== "" || Date.now() - shownAt > RECENT);
+    section.classList.toggle("outdated", isOutdated);
+    const text = isOutdated ? `Not current: this is how it was at ${clock(shownAt)}. ${failure}` : failure;
+    if (notice.textContent !== text) notice.textContent = text;
+  };
+  const round = async () => {
+    try {
+      if (!document.hidden) {
+        await work();
+        [shownAt, failure] = [Date.now(), ""];
+      }
+    } catch (error) {
+      failure = error.message;
+    }
+    mark();
+    setTimeout(round, PAUSE);
+  };
+  setInterval(mark, PAUSE / 4);
+  document.addEventListener("visibilitychange", mark);
+  return round();
 }
+
+// Leaves equal content alone, so that a command in it can be selected and copied.
+export function update(place, ...children) {
+  const wanted = place.cloneNode();
+  wanted.append(...children);
+  if (!wanted.isEqualNode(place)) place.replaceChildren(...wanted.childNodes);
+}
+
+export const clock = (time = Date.now()) => new Date(time).toLocaleTimeString("en-GB");
 
 export function element(tag, properties = {}, ...children) {
   const made = Object.assign(document.createElement(tag), properties);

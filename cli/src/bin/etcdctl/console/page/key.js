@@ -1,6 +1,6 @@
 // One key: its value, its history, and changes of it.
 
-import { button, byId, call, count, element, quiet, session, size } from "./common.js";
+import { button, byId, call, clock, count, element, quiet, session, size } from "./common.js";
 import { difference, editableText, formatted, isJson, name, readableText, toBase64, visible } from "./text.js";
 import { choose, search } from "./tree.js";
 
@@ -39,10 +39,11 @@ export async function showKey(key, reveal = false) {
 }
 
 function facts(current) {
-  if (!current) return quiet("This key does not exist.");
+  if (!current) return quiet(`This key does not exist · read at ${clock()}`);
   const { revision, version, created, lease } = current;
   const line = quiet([`value of ${size(current.size)}`, `revision ${revision}`, count(version, "version"), `created at ${created}`].join(" · "));
   if (lease) line.append(" · lease ", element("a", { href: `#/leases?${lease}` }, lease));
+  line.append(` · read at ${clock()}`);
   return line;
 }
 

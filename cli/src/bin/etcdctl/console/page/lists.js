@@ -1,9 +1,10 @@
 // Leases, users and roles.
 
-import { button, byId, call, cell, count, element, quiet } from "./common.js";
+import { button, byId, call, cell, clock, count, element, quiet } from "./common.js";
 import { keyLink, name, toBase64 } from "./text.js";
 
 const heading = (text) => element("h2", {}, text);
+const readNow = (reload) => quiet(`Read at ${clock()} `, button("Reload", reload));
 const lines = (contents) => contents.map((content) => element("div", {}, content));
 
 function table(heads, rows) {
@@ -22,7 +23,7 @@ export async function showLeases(id) {
   place.replaceChildren();
   const { total, leases, next } = id ? { leases: [await call("lease", { id })] } : await call("leases");
   const list = table(["Lease", "Left", "Granted", "Keys"], leases.map(leaseRow));
-  place.replaceChildren(heading(id ? "Lease" : count(total, "lease")), ...leases.length ? [list] : []);
+  place.replaceChildren(heading(id ? "Lease" : count(total, "lease")), readNow(() => showLeases(id)), ...leases.length ? [list] : []);
   const offerMore = (from) => {
     const more = button("Show more", async () => {
       const { leases, next } = await call("leases", { from });
@@ -51,6 +52,7 @@ export async function showUsers() {
   const rights = (role) => role.name === "root" ? ["everything"] : role.permissions.map(permission);
   place.replaceChildren(
     heading(complete ? count(users.length, "user") : "This user"),
+    readNow(showUsers),
     quiet(enabled === null ? "" : enabled ? "Authentication is enabled." : "Authentication is disabled: every client may do everything."),
     table(["User", "Roles"], users.map((user) => row(user.name, user.roles.map((role) => name(toBase64(role)))))),
     heading(complete ? count(roles.length, "role") : "Its roles"),

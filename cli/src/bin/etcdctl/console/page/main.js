@@ -4,13 +4,9 @@ import { showActivity, showAutopilot, showMembers } from "./cluster.js";
 import { attempt, byId, call, element, repeat, session } from "./common.js";
 import { showKey, showNoKey } from "./key.js";
 import { showLeases, showUsers } from "./lists.js";
+import { isSmallStore } from "./space.js";
 import { keyAddress, keyOfAddress, toBase64, visible } from "./text.js";
 import { listPrefix, search } from "./tree.js";
-
-const MEMBERS_EVERY = 5000;
-const ACTIVITY_EVERY = 1000;
-// Sizes take reading every value, which is done unasked in a store up to this size.
-const SMALL_STORE = 32e6;
 
 const VIEWS = {
   keys: (key) => key ? showKey(keyOfAddress(key)) : showNoKey(),
@@ -63,13 +59,12 @@ async function start() {
   Object.assign(session, await call("session"));
   showSession();
   connectControls();
-  const tree = showMembers().catch(() => Infinity).then((inUse) => {
-    byId("sizes").checked = inUse <= SMALL_STORE;
-    setTimeout(() => repeat(showMembers, "members-notice", MEMBERS_EVERY), MEMBERS_EVERY);
+  const tree = repeat(showMembers, "members-view").then(() => {
+    byId("sizes").checked = isSmallStore();
     return listPrefix();
   });
-  repeat(showAutopilot, "autopilot-notice", MEMBERS_EVERY);
-  repeat(showActivity, "activity-notice", ACTIVITY_EVERY);
+  repeat(showAutopilot, "autopilot");
+  repeat(showActivity, "activity-view");
   await Promise.all([showView(), tree]);
 }
 

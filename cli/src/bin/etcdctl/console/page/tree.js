@@ -1,6 +1,6 @@
 // The key space as a tree, and the search in it.
 
-import { bar, button, byId, call, count, element, size } from "./common.js";
+import { bar, button, byId, call, clock, count, element, size } from "./common.js";
 import { isBelow, keyAddress, keyLink, name, toBase64 } from "./text.js";
 
 // The prefixes that are open; they stay so when the tree is read again.
@@ -14,19 +14,21 @@ let turn = 0;
 
 export async function listPrefix() {
   const [mine, place] = [++turn, element("ul")];
+  let readAt = "";
   byId("found").textContent = "Reading…";
   try {
     await list(toBase64(byId("name").value), place, { isRoot: true });
+    readAt = `Read at ${clock()}`;
   } catch (error) {
     if (error.message.endsWith("permission denied")) error.message += ": list a prefix that this user may read";
     throw error;
   } finally {
-    if (mine === turn) show(place.children);
+    if (mine === turn) show(place.children, readAt);
   }
 }
 
-function show(items) {
-  byId("found").textContent = "";
+function show(items, note = "") {
+  byId("found").textContent = note;
   byId("tree").replaceChildren(...items);
   markChosen();
 }
@@ -106,7 +108,7 @@ export async function search() {
       if (mine !== turn) return;
       [from, isEmpty] = [answer.next, answer.keys.length === 0];
       [found, searched] = [found + answer.keys.length, searched + answer.searched];
-      byId("found").textContent = `${found} found in ${from === undefined ? "" : "the first "}${count(searched, "key")}`;
+      byId("found").textContent = `${found} found in ${from === undefined ? "" : "the first "}${count(searched, "key")} at ${clock()}`;
       place.append(...answer.keys.map((key) => treeItem({ key }, "").item));
     }
     if (from !== undefined) place.append(moreItem((more) => step(more, from)));

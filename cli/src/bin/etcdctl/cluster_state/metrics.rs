@@ -1,17 +1,17 @@
 //! What `top` and the console take from a member's `/metrics`.
 
-use super::sample::ANSWER_TIMEOUT;
 use crate::client::CtlClient;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Metrics without labels that a report needs.
 const METRICS: [&str; 7] = [WATCHES, SYNCS, SYNC_SECONDS, RECEIVED, SENT, HAS_LEADER, ARCHIVE_AGE];
-pub(super) const WATCHES: &str = "etcd_debugging_mvcc_watcher_total";
-pub(super) const SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds_count";
-pub(super) const SYNC_SECONDS: &str = "etcd_disk_wal_fsync_duration_seconds_sum";
-pub(super) const RECEIVED: &str = "etcd_network_client_grpc_received_bytes_total";
-pub(super) const SENT: &str = "etcd_network_client_grpc_sent_bytes_total";
+pub(crate) const WATCHES: &str = "etcd_debugging_mvcc_watcher_total";
+pub(crate) const SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds_count";
+pub(crate) const SYNC_SECONDS: &str = "etcd_disk_wal_fsync_duration_seconds_sum";
+pub(crate) const RECEIVED: &str = "etcd_network_client_grpc_received_bytes_total";
+pub(crate) const SENT: &str = "etcd_network_client_grpc_sent_bytes_total";
 const HAS_LEADER: &str = "etcd_server_has_leader";
 const ARCHIVE_AGE: &str = "keel_archive_restorable_age_seconds";
 /// By etcd's version: whether the cluster can go back to it.
@@ -22,17 +22,17 @@ const HANDLED: &str = "grpc_server_handled_total{";
 /// The metrics of a member; empty if they cannot be read.
 #[derive(Default)]
 pub(crate) struct MetricsPage {
-    pub(super) values: BTreeMap<&'static str, f64>,
+    pub(crate) values: BTreeMap<&'static str, f64>,
     /// Calls by the path of their method.
-    pub(super) calls: BTreeMap<String, u64>,
+    pub(crate) calls: BTreeMap<String, u64>,
     /// Whether the way back to a version of etcd is open.
     ways_back: BTreeMap<String, bool>,
 }
 
 impl MetricsPage {
     /// Those of the client's first endpoint.
-    pub(crate) async fn of(member: &CtlClient) -> MetricsPage {
-        let page = member.page("/metrics", ANSWER_TIMEOUT).await.unwrap_or_default();
+    pub(crate) async fn of(member: &CtlClient, timeout: Duration) -> MetricsPage {
+        let page = member.page("/metrics", timeout).await.unwrap_or_default();
         MetricsPage::parse(&String::from_utf8_lossy(&page))
     }
 
@@ -58,7 +58,7 @@ impl MetricsPage {
     }
 
     /// Whether the member says that it has no leader.
-    pub(super) fn lacks_leader(&self) -> bool {
+    pub(crate) fn lacks_leader(&self) -> bool {
         self.values.get(HAS_LEADER) == Some(&0.0)
     }
 }
@@ -109,7 +109,7 @@ impl Safeguards {
     }
 
     /// Adds those that there are to an object. An age that is not finite becomes null.
-    pub(super) fn add_to(&self, object: &mut Value) {
+    pub(crate) fn add_to(&self, object: &mut Value) {
         if let Some(seconds) = self.archive_age {
             object["archiveRestorableAgeSeconds"] = seconds.into();
         }
