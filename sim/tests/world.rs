@@ -245,7 +245,8 @@ fn an_application_may_write_anything_and_outlast_the_run() {
             lease: 77,
             ..Default::default()
         };
-        pb::kv_client::KvClient::new(cluster.channel()).put(put).await
+        let endpoint = tonic::transport::Endpoint::from_static("http://n1:2379");
+        pb::kv_client::KvClient::new(cluster.connect(endpoint)).put(put).await
     });
     written.expect("the cluster serves");
     assert_eq!(report.violation, None);

@@ -364,6 +364,14 @@ mod tests {
     }
 
     #[test]
+    fn embedded_and_simulated_members_have_the_defaults_of_the_flags() {
+        let node = read("--name=a").node;
+        let (name, urls) = (node.name.clone(), node.client_urls.clone());
+        let usual = keel_server::config::default_node(node.id, node.cluster_id, name, urls);
+        assert_eq!(format!("{usual:?}"), format!("{node:?}"));
+    }
+
+    #[test]
     fn a_member_without_data_has_no_others_to_forget() {
         assert_eq!(read("--force-new-cluster").initial, InitialMembership::New);
     }

@@ -2,14 +2,15 @@
 
 use crate::clock::Clock;
 use crate::health::local_url;
+use keel_core::NodeId;
 use keel_core::node::AutoCompaction;
 use keel_host::tls::Credentials;
 use keel_host::{Failure, FailureKind, Logger};
 use keel_process::ports::{self, bind_socket};
 use keel_process::{aside, listen_address};
 use keel_server::config::{
-    self, InitialMembership, LISTEN_PEER, Level, Limits, Listen, ListenAddress, LogFormat,
-    QUOTA_DEFAULT,
+    self, CLUSTER_TOKEN_DEFAULT, InitialMembership, LISTEN_PEER, Level, Limits, Listen,
+    ListenAddress, LogFormat, default_node,
 };
 use keel_server::identity::Authentication;
 use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
@@ -77,22 +78,23 @@ pub struct Config {
 impl Default for Config {
     fn default() -> Config {
         let limits = Limits::default();
+        let node = default_node(NodeId::NONE, 0, String::from("default"), Vec::new());
         let any_port = vec![String::from("http://127.0.0.1:0")];
         Config {
-            name: String::from("default"),
+            name: node.name,
             data_dir: None,
             listen_client_urls: any_port.clone(),
             listen_peer_urls: any_port,
             advertise_client_urls: Vec::new(),
             advertise_peer_urls: Vec::new(),
             initial_cluster: String::new(),
-            initial_cluster_token: String::from("etcd-cluster"),
+            initial_cluster_token: String::from(CLUSTER_TOKEN_DEFAULT),
             initial: InitialMembership::New,
-            heartbeat: Duration::from_millis(100),
-            election: Duration::from_secs(1),
+            heartbeat: node.heartbeat,
+            election: node.election,
             quota_bytes: 0,
-            snapshot_count: 10_000,
-            auto_compaction: AutoCompaction::Off,
+            snapshot_count: node.snapshot_count,
+            auto_compaction: node.auto_compaction,
             request_bytes: limits.request_bytes,
             txn_ops: limits.txn_ops,
             threads: NonZeroUsize::MIN,
@@ -160,26 +162,18 @@ impl ChosenConfig {
         let initial = InitialCluster::parse(&members).map_err(refused)?;
         let id = member_id(initial.urls_of(name).map_err(refused)?, token);
         let cluster = initial.cluster(token).map_err(refused)?;
+        let usual =
+            default_node(id, cluster.id, name.clone(), self.config.advertise_client_urls.clone());
         let node = keel_core::Config {
-            id,
-            cluster_id: cluster.id,
-            name: name.clone(),
-            client_urls: self.config.advertise_client_urls.clone(),
-            version: keel_server::api::CLUSTER_VERSION.to_owned(),
             heartbeat: *heartbeat,
             election: *election,
-            pre_vote: true,
             snapshot_count: self.config.snapshot_count,
-            catch_up_entries: 5000,
-            append_bytes: keel_core::limits::APPEND_BYTES_MAX,
-            lease_checkpoint: false,
             quota_bytes: match self.config.quota_bytes {
-                0 => QUOTA_DEFAULT,
+                0 => usual.quota_bytes,
                 bytes => bytes,
             },
-            strict_reconfig: true,
-            learners_max: 1,
             auto_compaction: self.config.auto_compaction,
+            ..usual
         };
         let home = self.home.as_ref().map(|home| home.path().join("data"));
         let data_dir = self.config.data_dir.clone().or(home).unwrap_or_default();

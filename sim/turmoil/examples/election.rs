@@ -14,7 +14,7 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::transport::Channel;
+use tonic::transport::{Channel, Endpoint};
 use turmoil::net::UdpSocket;
 
 const MEMBERS: [&str; 3] = ["keel-1", "keel-2", "keel-3"];
@@ -53,7 +53,7 @@ fn simulate(seed: u64, fencing: Fencing) -> Vec<i64> {
     let cluster = Cluster::builder(MEMBERS).seed(seed).add_to(&mut sim);
     for name in WORKERS {
         let cluster = cluster.clone();
-        sim.host(name, move || work(cluster.channel()));
+        sim.host(name, move || work(cluster.connect(endpoint())));
     }
     let writes = Writes::default();
     let stored = Rc::clone(&writes);
@@ -83,6 +83,13 @@ async fn store(writes: Writes, fencing: Fencing) -> turmoil::Result {
             writes.push(token);
         }
     }
+}
+
+/// The settings that a worker has in production.
+fn endpoint() -> Endpoint {
+    let second = Duration::from_secs(1);
+    let endpoint = Endpoint::from_static("http://any-member:2379").connect_timeout(second);
+    endpoint.http2_keep_alive_interval(second).keep_alive_timeout(second)
 }
 
 async fn work(channel: Channel) -> turmoil::Result {

@@ -3,44 +3,59 @@
 //! ```
 //! use keel_turmoil::Cluster;
 //! use keel_turmoil::pb::etcdserverpb::{PutRequest, kv_client::KvClient};
+//! use std::time::Duration;
+//! use tonic::transport::Endpoint;
 //!
 //! let mut sim = turmoil::Builder::new().rng_seed(1).build();
 //! let cluster = Cluster::builder(["keel-1", "keel-2", "keel-3"]).seed(1).add_to(&mut sim);
 //! sim.client("application", async move {
 //!     cluster.ready().await;
+//!     let endpoint = Endpoint::from_static("http://keel-1:2379").timeout(Duration::from_secs(5));
 //!     let put = PutRequest { key: "greeting".into(), ..Default::default() };
-//!     KvClient::new(cluster.channel()).put(put).await?;
+//!     KvClient::new(cluster.connect(endpoint)).put(put).await?;
 //!     Ok(())
 //! });
 //! sim.run()?;
 //! # turmoil::Result::Ok(())
 //! ```
 //!
-//! Each member is the production server with etcd's default settings, and serves clients on port 2379. turmoil's
-//! `partition`, `hold`, `crash` and `bounce` act on it as on any host. Its disk outlives a crash, and loses what
-//! was not synced. A member that fails or panics ends the simulation with an error.
+//! Each member is the production server, and serves clients on port 2379. turmoil's `partition`, `hold`, `crash` and
+//! `bounce` act on it as on any host. Its disk outlives a crash, and loses what was not synced. A member that fails or
+//! panics ends the simulation with an error.
+//!
+//! Build with `--cfg tokio_unstable`. Without it, turmoil neither seeds tokio nor notices the panic of a spawned task,
+//! and [`ClusterBuilder::add_to`] prints a warning. The feature `flags` adds etcd's flags, with the server's parser.
 
-mod channel;
+mod builder;
+mod connector;
 mod dialer;
 mod disk;
+#[cfg(feature = "flags")]
+mod flags;
+mod log;
 mod member;
+mod pause;
 mod runtime;
 
+pub use builder::ClusterBuilder;
+pub use connector::Connector;
+#[doc(hidden)]
+pub use connector::MemberNetwork;
 /// etcd's messages, and tonic's clients for its services.
 pub use keel_wire::messages::pb;
 #[doc(hidden)]
 pub use member::INLINE_PASSWORD_THREADS;
 
-use channel::MemberConnector;
-use keel_server::config::MemberConfig;
+use dialer::MemberDialers;
 use member::Member;
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::io::{self, Write};
 use std::rc::Rc;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
-use tonic::transport::Channel;
-use turmoil::Sim;
+use tonic::transport::{Channel, Endpoint};
 
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
@@ -50,7 +65,7 @@ const READY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Clone)]
 pub struct Cluster {
     members: Rc<[Rc<Member>]>,
-    /// The member at which the next channel begins.
+    /// The member at which the next connector begins.
     next_member: Rc<Cell<usize>>,
 }
 
@@ -62,20 +77,18 @@ impl Cluster {
     /// If there is no name, if one stands twice, or if one is not a host name.
     #[track_caller]
     pub fn builder(names: impl IntoIterator<Item: Into<String>>) -> ClusterBuilder {
-        let names: Vec<String> = names.into_iter().map(Into::into).collect();
-        assert!(!names.is_empty(), "a cluster needs a member: give it a host name");
-        for (at, name) in names.iter().enumerate() {
-            let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-            let is_name = is_plain && !name.is_empty() && name.parse::<Ipv4Addr>().is_err();
-            assert!(is_name, "{name:?} is no host name, such as \"keel-1\"");
-            assert!(!names[..at].contains(name), "two members have the name {name:?}");
-        }
-        let configs = member::default_configs(&names);
-        ClusterBuilder { configs, seed: 0, sync_time: Duration::from_millis(1) }
+        ClusterBuilder::new(&Vec::from_iter(names.into_iter().map(Into::into)))
+    }
+
+    /// The names of the members.
+    #[must_use]
+    pub fn names(&self) -> Vec<&str> {
+        self.members.iter().map(|member| member.name()).collect()
     }
 
     /// Waits until a majority runs, each running member has joined it, and one [leads](Cluster::leader). That takes
     /// about two seconds after a start or a leader's crash. It knows nothing of partitions, after which clients must retry.
+    /// A paused member counts as one that does not run.
     pub async fn ready(&self) {
         let is_ready = || {
             let running: Vec<bool> = self.members.iter().filter_map(|it| it.has_joined()).collect();
@@ -86,33 +99,109 @@ impl Cluster {
         }
     }
 
-    /// A channel that moves to the next member when its connection fails. Successive channels begin at
-    /// different members. Make it once and clone it: only one channel's attempts to connect keep to turmoil's limits.
+    /// A channel with the timeouts, pings and limits of your own `endpoint`, and no others. Its URL names a member, as
+    /// in `http://keel-1:2379`, or `any-member`, for which the members take turns.
     ///
-    /// It connects at its first call. During a call it pings every second, and drops a connection that does not answer
-    /// within another, because turmoil never resends what a partition has lost. It neither retries calls nor limits
-    /// their time.
+    /// It connects at its first call. Make it once and clone it: only one channel's attempts to connect keep to
+    /// turmoil's limits.
     ///
     /// # Panics
     ///
-    /// If it is not called by a host of the simulation. Only that host may use the channel.
+    /// As [`Cluster::connector`] does.
+    #[must_use]
+    #[track_caller]
+    pub fn connect(&self, endpoint: Endpoint) -> Channel {
+        self.connector().into_channel(endpoint)
+    }
+
+    /// The connector of [`Cluster::connect`], for a library that makes its own channel. Equal runs can differ on such
+    /// a channel, because h2 forgets a cancelled call by the machine's clock.
+    ///
+    /// # Panics
+    ///
+    /// If it is not called by a host of the simulation, or if it is called in a task of `tokio::spawn`. Any task of
+    /// that host may use the connector, and no other host.
+    #[must_use]
+    #[track_caller]
+    pub fn connector(&self) -> Connector {
+        self.connector_from(
+            self.next_member.replace((self.next_member.get() + 1) % self.members.len()),
+        )
+    }
+
+    #[track_caller]
+    fn connector_from(&self, first: usize) -> Connector {
+        assert!(turmoil::in_simulation(), "make a channel inside `Sim::client` or `Sim::host`");
+        let (connector, serve) = Connector::on(MemberDialers::new(&self.names(), first));
+        tokio::task::spawn_local(serve);
+        connector
+    }
+
+    /// A channel to any member for a test's own setup and checks. It pings every second during a call, and leaves a
+    /// member that is silent for another. So it hides an application's lack of timeouts: give that
+    /// [`Cluster::connect`] instead.
+    ///
+    /// # Panics
+    ///
+    /// As [`Cluster::connector`] does.
     #[must_use]
     #[track_caller]
     pub fn channel(&self) -> Channel {
-        let first = self.next_member.replace((self.next_member.get() + 1) % self.members.len());
-        let (before, rest) = self.members.split_at(first);
-        MemberConnector::new(rest.iter().chain(before).map(|member| member.name())).into_channel()
+        self.connector().into_watchful_channel(None)
     }
 
     /// A [channel](Cluster::channel) that stays with one member.
     ///
     /// # Panics
     ///
-    /// If there is no such member, or if it is not called by a host of the simulation.
+    /// If there is no such member, and as [`Cluster::connector`] does.
     #[must_use]
     #[track_caller]
     pub fn channel_to(&self, member: &str) -> Channel {
-        MemberConnector::new([self.member(member).name()]).into_channel()
+        let member = self.member(member).name();
+        self.connector_from(0).into_watchful_channel(Some(member))
+    }
+
+    /// Freezes a member's process, as SIGSTOP does. Its clock goes on, and its connections stay open and silent.
+    /// [`Cluster::resume`] or a crash ends the pause.
+    ///
+    /// # Panics
+    ///
+    /// If there is no such member, or if it has crashed.
+    #[track_caller]
+    pub fn pause(&self, member: &str) {
+        self.member(member).pause();
+    }
+
+    /// Lets a paused member go on.
+    ///
+    /// # Panics
+    ///
+    /// If there is no such member.
+    #[track_caller]
+    pub fn resume(&self, member: &str) {
+        self.member(member).resume();
+    }
+
+    /// Empties the disk of a member that has crashed. With `--self-repair` its next start copies the state of the
+    /// others. Without that flag the start fails, as etcd's does, and so does the simulation.
+    ///
+    /// # Panics
+    ///
+    /// If there is no such member, or if it runs.
+    #[track_caller]
+    pub fn wipe_disk(&self, member: &str) {
+        self.member(member).wipe_disk();
+    }
+
+    /// Sets how long one member's disk takes for a sync, also for one that is under way.
+    ///
+    /// # Panics
+    ///
+    /// If there is no such member.
+    #[track_caller]
+    pub fn set_sync_time(&self, member: &str, sync_time: Duration) {
+        self.member(member).set_sync_time(sync_time);
     }
 
     /// The running member that leads in the highest term, for a test that aims a fault at it.
@@ -122,13 +211,7 @@ impl Cluster {
         leaders.max().map(|(_, name)| name)
     }
 
-    /// The names of the members.
-    #[must_use]
-    pub fn names(&self) -> Vec<&str> {
-        self.members.iter().map(|member| member.name()).collect()
-    }
-
-    /// What a member has logged in all its starts, as lines of JSON.
+    /// What a member has logged in all its starts, as lines of JSON. The lines `injected a fault` are this crate's.
     ///
     /// # Panics
     ///
@@ -150,46 +233,15 @@ impl Cluster {
 
 impl fmt::Debug for Cluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.members.iter().map(|member| member.name())).finish()
+        f.debug_list().entries(self.names()).finish()
     }
 }
 
-/// The settings of a [`Cluster`].
-#[derive(Debug)]
-#[must_use = "`add_to` starts the members"]
-pub struct ClusterBuilder {
-    configs: Vec<MemberConfig>,
-    seed: u64,
-    sync_time: Duration,
-}
-
-impl ClusterBuilder {
-    /// Seeds what the members draw, such as election timeouts. turmoil does not share its own seed with hosts.
-    pub fn seed(self, seed: u64) -> ClusterBuilder {
-        ClusterBuilder { seed, ..self }
-    }
-
-    /// Sets how long a disk takes for a sync, by default a millisecond. A crash in that time loses the write.
-    pub fn sync_time(self, sync_time: Duration) -> ClusterBuilder {
-        ClusterBuilder { sync_time, ..self }
-    }
-
-    /// Changes the configuration of each member, which is counted from zero.
-    #[doc(hidden)]
-    pub fn configure(self, change: impl Fn(usize, MemberConfig) -> MemberConfig) -> ClusterBuilder {
-        let configs = self.configs.into_iter().enumerate().map(|(at, config)| change(at, config));
-        ClusterBuilder { configs: configs.collect(), ..self }
-    }
-
-    /// Adds a host for each member. They start with the simulation's next step.
-    pub fn add_to(self, sim: &mut Sim<'_>) -> Cluster {
-        let add = |config: MemberConfig| {
-            let address = sim.lookup(config.node.name.as_str());
-            let member = Rc::new(Member::new(config, address, self.seed, self.sync_time));
-            let hosted = Rc::clone(&member);
-            sim.host(member.name(), move || hosted.start());
-            member
-        };
-        Cluster { members: self.configs.into_iter().map(add).collect(), next_member: Rc::default() }
+/// Prints a warning once per process. It bypasses the capture of a test's output, which hides it if the test passes.
+fn warn_once(text: &str) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if PRINTED.lock().unwrap_or_else(PoisonError::into_inner).insert(text.to_owned()) {
+        // A closed output must not fail a test.
+        let _ = writeln!(io::stderr(), "keel-turmoil: {text}");
     }
 }

@@ -1,25 +1,31 @@
 //! One member: its configuration, what outlives a crash, and its process.
 
 use crate::disk::{MemoryDisk, Volume};
+use crate::log::MemberLog;
+use crate::pause::Pause;
 use crate::runtime::TurmoilRuntime;
 use crate::{CLIENT_PORT, PEER_PORT};
 use keel_core::Term;
-use keel_core::node::AutoCompaction;
+use keel_core::node::begin_anew;
 use keel_core::planner::FileOptions;
-use keel_host::logger::{Level, LogFormat};
-use keel_host::{Failure, Host, Logger, Stop};
-use keel_server::config::{Listen, MemberConfig, QUOTA_DEFAULT};
+use keel_core::state::Checkpoint;
+use keel_host::logger::go_duration;
+use keel_host::{Failure, Host, Stop};
+use keel_server::config::{CLUSTER_TOKEN_DEFAULT, Listen, MemberConfig, default_node};
 use keel_server::identity::Authentication;
 use keel_server::identity::passwords::{COSTS, PasswordThreads, Passwords};
 use keel_server::{Config, Handle, Metrics, ServerParts, start_member};
 use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::pin::pin;
 use std::rc::{Rc, Weak};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-const CLUSTER_TOKEN: &str = "etcd-cluster";
+/// How often a host looks after its process, also while that is paused.
+const HOST_TICK: Duration = Duration::from_millis(10);
 /// Files are smaller than on a real disk, because each start copies them.
 const FILE_BYTES: u64 = 4 << 20;
 
@@ -34,20 +40,35 @@ pub const INLINE_PASSWORD_THREADS: PasswordThreads = PasswordThreads {
 };
 
 pub(crate) struct Member {
-    config: Arc<MemberConfig>,
+    name: String,
+    /// The configuration of the next start.
+    pub(crate) config: RefCell<MemberConfig>,
+    /// The flags that it has been given.
+    #[cfg(feature = "flags")]
+    pub(crate) tuning: RefCell<keel_cli::server::tuning::Tuning>,
     seed: u64,
-    sync_time: Duration,
+    starts: Cell<u64>,
     volume: Rc<RefCell<Volume>>,
-    /// One for each start.
-    logs: RefCell<Vec<Arc<Mutex<Vec<u8>>>>>,
+    log: Rc<MemberLog>,
     process: RefCell<Weak<Process>>,
 }
 
-/// Lives until the host crashes.
-#[derive(Default)]
+/// Lives until the host crashes, or the server ends.
 struct Process {
     handle: RefCell<Option<Handle>>,
     ready: Stop,
+    pause: Rc<Pause>,
+    has_ended: Cell<bool>,
+    log: Rc<MemberLog>,
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // The end of the whole simulation drops its hosts from outside.
+        if !self.has_ended.get() && turmoil::in_simulation() {
+            self.log.fault("crash", &[]);
+        }
+    }
 }
 
 impl Member {
@@ -66,45 +87,75 @@ impl Member {
             vec![Listen { url: url(&config.node.name, port), addr }]
         });
         (config.listen_client, config.listen_peer) = (listen_client, listen_peer);
+        let mut volume = Volume::default();
+        volume.set_sync_time(sync_time);
         Member {
+            name: config.node.name.clone(),
             seed: seed ^ config.node.id.0,
-            config: Arc::new(config),
-            sync_time,
-            volume: Rc::default(),
-            logs: RefCell::default(),
+            config: RefCell::new(config),
+            #[cfg(feature = "flags")]
+            tuning: RefCell::default(),
+            starts: Cell::new(0),
+            volume: Rc::new(RefCell::new(volume)),
+            log: Rc::default(),
             process: RefCell::default(),
         }
     }
 
     pub(crate) fn name(&self) -> &str {
-        &self.config.node.name
+        &self.name
+    }
+
+    /// Gives it the files that `etcdutl snapshot restore` would.
+    pub(crate) fn restore(&self, state: &Checkpoint) {
+        let config = self.config.borrow();
+        let options =
+            FileOptions { cluster: config.cluster.id, node: config.node.id, ..config.files };
+        self.volume.borrow_mut().install(options, begin_anew(state, config.cluster.clone()));
     }
 
     /// The software of its host.
     pub(crate) fn start(self: &Rc<Member>) -> impl Future<Output = turmoil::Result> + use<> {
-        let (member, process) = (Rc::clone(self), Rc::new(Process::default()));
+        let (handle, ready, pause, has_ended) = Default::default();
+        let process = Process { handle, ready, pause, has_ended, log: Rc::clone(&self.log) };
+        let (member, process) = (Rc::clone(self), Rc::new(process));
         self.process.replace(Rc::downgrade(&process));
         async move {
-            let (runtime, name) = (TurmoilRuntime::new(), member.name());
-            tokio::select! {
-                biased;
-                () = runtime.panicked() => Err(format!("{name} has panicked").into()),
-                ended = member.serve(runtime.clone(), &process) => {
-                    Ok(ended.map_err(|why| format!("{name}: {why}"))?)
-                }
+            let ended = member.run(&process).await;
+            process.has_ended.set(true);
+            ended
+        }
+    }
+
+    async fn run(&self, process: &Process) -> turmoil::Result {
+        let (runtime, name) = (TurmoilRuntime::new(Rc::clone(&process.pause)), self.name());
+        let mut serve = pin!(process.pause.gate(self.serve(runtime.clone(), process)));
+        let serve = poll_fn(|cx| {
+            self.log.set_date(runtime.time().unix());
+            serve.as_mut().poll(cx)
+        });
+        let tick = async {
+            loop {
+                tokio::time::sleep(HOST_TICK).await;
+                process.pause.accept_if_paused();
             }
+        };
+        tokio::select! {
+            biased;
+            () = runtime.panicked() => Err(format!("{name} has panicked").into()),
+            ended = serve => Ok(ended.map_err(|why| format!("{name}: {why}"))?),
+            never = tick => never,
         }
     }
 
     async fn serve(&self, host: TurmoilRuntime, process: &Process) -> Result<(), Failure> {
-        let (logger, log) = Logger::memory(Level::Info, LogFormat::Json, host.time().clone());
-        self.logs.borrow_mut().push(log);
-        let (starts, ready) = (self.logs.borrow().len() as u64, process.ready.clone());
+        self.starts.set(self.starts.get() + 1);
+        let (config, ready) = (Arc::new(self.config.borrow().clone()), process.ready.clone());
         let parts = ServerParts {
+            logger: self.log.logger(host.time().clone()),
             host,
-            disk: MemoryDisk::mount(Rc::clone(&self.volume), self.sync_time),
-            seed: self.seed ^ starts.reverse_bits(),
-            logger,
+            disk: MemoryDisk::mount(Rc::clone(&self.volume)),
+            seed: self.seed ^ self.starts.get().reverse_bits(),
             metrics: Metrics::new(),
             recorder: &|_, _| Ok(None),
             descriptors: None,
@@ -113,28 +164,58 @@ impl Member {
             cut: Stop::new(),
         };
         let place_shard = |_| Err(Failure::new("turmoil lets only one shard listen on a port"));
-        let server = start_member(&self.config, parts, None, place_shard).await?;
+        let server = start_member(&config, parts, None, place_shard).await?;
         process.handle.replace(Some(server.handle.clone()));
         server.run().await
     }
 
+    #[track_caller]
+    pub(crate) fn pause(&self) {
+        let Some(process) = self.process.borrow().upgrade() else {
+            panic!("{} does not run, so it cannot be paused: `bounce` it first", self.name);
+        };
+        if process.pause.begin() {
+            self.log.fault("pause", &[]);
+        }
+    }
+
+    pub(crate) fn resume(&self) {
+        if self.process.borrow().upgrade().is_some_and(|process| process.pause.end()) {
+            self.log.fault("resume", &[]);
+        }
+    }
+
+    #[track_caller]
+    pub(crate) fn wipe_disk(&self) {
+        let runs = self.process.borrow().strong_count() > 0;
+        assert!(!runs, "{} runs, so its disk cannot be wiped: `crash` it first", self.name);
+        self.volume.borrow_mut().wipe();
+        self.log.fault("wipe-disk", &[]);
+    }
+
+    pub(crate) fn set_sync_time(&self, sync_time: Duration) {
+        self.volume.borrow_mut().set_sync_time(sync_time);
+        self.log.fault("slow-disk", &[("sync-time", go_duration(sync_time).into())]);
+    }
+
+    /// Its process, unless that is paused.
+    fn active_process(&self) -> Option<Rc<Process>> {
+        self.process.borrow().upgrade().filter(|process| !process.pause.is_on())
+    }
+
     /// Whether it has reached a quorum since its start; `None` if it does not run.
     pub(crate) fn has_joined(&self) -> Option<bool> {
-        self.process.borrow().upgrade().map(|process| process.ready.is_triggered())
+        self.active_process().map(|process| process.ready.is_triggered())
     }
 
     /// Its term, if it takes itself for the leader.
     pub(crate) fn leads_in(&self) -> Option<Term> {
-        let status = self.process.borrow().upgrade()?.handle.borrow().as_ref()?.status();
+        let status = self.active_process()?.handle.borrow().as_ref()?.status();
         (status.leader == status.id).then_some(status.term)
     }
 
     pub(crate) fn log(&self) -> String {
-        let mut text = String::new();
-        for log in &*self.logs.borrow() {
-            text += &String::from_utf8_lossy(&log.lock().unwrap_or_else(PoisonError::into_inner));
-        }
-        text
+        self.log.text()
     }
 }
 
@@ -142,27 +223,11 @@ impl Member {
 pub(crate) fn default_configs(names: &[String]) -> Vec<MemberConfig> {
     let listed: Vec<_> = names.iter().map(|it| format!("{it}={}", url(it, PEER_PORT))).collect();
     let initial = InitialCluster::parse(&listed.join(",")).expect("the names are host names");
-    let cluster = initial.cluster(CLUSTER_TOKEN).expect("the names differ");
+    let cluster = initial.cluster(CLUSTER_TOKEN_DEFAULT).expect("the names differ");
     let config = |name: &String| {
         let peer_urls = initial.urls_of(name).expect("each member is listed");
-        let node = keel_core::Config {
-            id: member_id(peer_urls, CLUSTER_TOKEN),
-            cluster_id: cluster.id,
-            name: name.clone(),
-            client_urls: vec![url(name, CLIENT_PORT)],
-            version: keel_server::api::CLUSTER_VERSION.to_owned(),
-            heartbeat: Duration::from_millis(100),
-            election: Duration::from_secs(1),
-            pre_vote: true,
-            snapshot_count: 10_000,
-            catch_up_entries: 5000,
-            append_bytes: keel_core::limits::APPEND_BYTES_MAX,
-            lease_checkpoint: false,
-            quota_bytes: QUOTA_DEFAULT,
-            strict_reconfig: true,
-            learners_max: 1,
-            auto_compaction: AutoCompaction::Off,
-        };
+        let id = member_id(peer_urls, CLUSTER_TOKEN_DEFAULT);
+        let node = default_node(id, cluster.id, name.clone(), vec![url(name, CLIENT_PORT)]);
         let authentication = Authentication {
             passwords: Passwords::new(*COSTS.start(), INLINE_PASSWORD_THREADS),
             ..Authentication::new(INLINE_PASSWORD_THREADS)

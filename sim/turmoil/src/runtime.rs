@@ -1,6 +1,7 @@
 //! The server's runtime on a host of turmoil: its sockets, its clock and its tasks.
 
 use crate::dialer::Dialer;
+use crate::pause::{Pause, Port};
 use futures_util::FutureExt;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use keel_core::Instant;
@@ -8,7 +9,7 @@ use keel_host::tls::Connector;
 use keel_host::{BoxedTask, Host, Stop, Time};
 use keel_machine::clock::{Clock, ClockSpeed};
 use keel_server::config::ListenAddress;
-use keel_server::{DeadlineTimer, Listener, ServerRuntime};
+use keel_server::{DeadlineTimer, ServerRuntime};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -21,7 +22,7 @@ use turmoil::net::{TcpListener, TcpStream};
 
 /// The date at the start of a simulation, 2026-01-01. turmoil's own is the machine's unless a test sets it, and
 /// would make the ids of leases differ between equal runs.
-const EPOCH: Duration = Duration::from_secs(1_767_225_600);
+pub(crate) const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 
 #[derive(Clone)]
 pub(crate) struct TurmoilRuntime {
@@ -30,13 +31,14 @@ pub(crate) struct TurmoilRuntime {
     /// By `host:port`.
     dialers: Rc<RefCell<BTreeMap<String, Dialer>>>,
     panic: Stop,
+    pause: Rc<Pause>,
 }
 
 impl TurmoilRuntime {
-    pub(crate) fn new() -> TurmoilRuntime {
+    pub(crate) fn new(pause: Rc<Pause>) -> TurmoilRuntime {
         let started = EPOCH + turmoil::sim_elapsed().expect("a member runs on a host");
         let clock = Clock::simulated(Arc::new(ExactClock { started }));
-        TurmoilRuntime { clock, tls: None, dialers: Rc::default(), panic: Stop::new() }
+        TurmoilRuntime { clock, tls: None, dialers: Rc::default(), panic: Stop::new(), pause }
     }
 
     /// Waits until a task has panicked, which turmoil notices only with `--cfg tokio_unstable`.
@@ -72,9 +74,9 @@ impl Host for TurmoilRuntime {
     }
 
     fn spawn_boxed<T: 'static>(&self, task: BoxedTask<T>) {
-        let panic = self.panic.clone();
+        let (panic, pause) = (self.panic.clone(), Rc::clone(&self.pause));
         tokio::task::spawn_local(async move {
-            if AssertUnwindSafe(task).catch_unwind().await.is_err() {
+            if AssertUnwindSafe(pause.gate(task)).catch_unwind().await.is_err() {
                 panic.trigger();
             }
         });
@@ -90,7 +92,7 @@ impl ServerRuntime for TurmoilRuntime {
 
     async fn listen(&self, addr: &ListenAddress) -> io::Result<Port> {
         match addr {
-            ListenAddress::Tcp(addr) => TcpListener::bind(*addr).await.map(Port),
+            ListenAddress::Tcp(addr) => Ok(self.pause.port(TcpListener::bind(*addr).await?)),
             ListenAddress::Unix(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
@@ -105,25 +107,6 @@ impl ServerRuntime for TurmoilRuntime {
 
     fn sends_dates(&self) -> bool {
         false
-    }
-}
-
-pub(crate) struct Port(TcpListener);
-
-impl Listener for Port {
-    type Socket = TcpStream;
-    type Stream = TcpStream;
-
-    async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
-        self.0.accept().await
-    }
-
-    fn serve(socket: TcpStream) -> io::Result<TcpStream> {
-        Ok(socket)
-    }
-
-    fn addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
     }
 }
 

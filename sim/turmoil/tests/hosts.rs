@@ -7,19 +7,23 @@ use keel_turmoil::{Cluster, ClusterBuilder};
 use pb::cluster_client::ClusterClient;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
+use pb::maintenance_client::MaintenanceClient;
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
 use std::cell::RefCell;
+use std::process::Command;
 use std::rc::Rc;
 use std::thread;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::StreamExt;
-use tonic::transport::Channel;
+use tonic::transport::{Channel, Endpoint};
 use turmoil::{IpVersion, Result, Sim};
 
 const THREE: [&str; 3] = ["a", "b", "c"];
 const SECOND: Duration = Duration::from_secs(1);
+#[allow(unexpected_cfgs, reason = "the flag is tokio's")]
+const HAS_TOKIO_UNSTABLE: bool = cfg!(tokio_unstable);
 
 struct Simulation {
     sim: Sim<'static>,
@@ -35,6 +39,11 @@ impl Simulation {
     fn on(network: &mut turmoil::Builder, cluster: ClusterBuilder) -> Simulation {
         let mut sim = network.simulation_duration(SECOND * 600).build();
         Simulation { cluster: cluster.add_to(&mut sim), sim, clients: 0 }
+    }
+
+    /// With long steps, for tests that wait long.
+    fn coarse(cluster: ClusterBuilder) -> Simulation {
+        Simulation::on(turmoil::Builder::new().rng_seed(1).tick_duration(SECOND / 100), cluster)
     }
 
     /// Runs a client on a new host, once the cluster is ready.
@@ -59,6 +68,10 @@ impl Simulation {
     fn leader(&self) -> &'static str {
         THREE.into_iter().find(|name| self.cluster.leader() == Some(name)).expect("a leader")
     }
+}
+
+fn endpoint(host: &str) -> Endpoint {
+    Endpoint::from_shared(format!("http://{host}:2379")).expect("it is a URL")
 }
 
 async fn put(channel: Channel, value: &'static str) -> Result {
@@ -188,7 +201,8 @@ fn transcript(seed: u64) -> Vec<String> {
     let lines = Rc::new(RefCell::new(Vec::new()));
     let (cluster, seen) = (it.cluster.clone(), Rc::clone(&lines));
     it.sim.host("application", move || {
-        let (channels, seen) = (THREE.map(|_| cluster.channel()), Rc::clone(&seen));
+        let (channels, seen) =
+            (THREE.map(|name| cluster.connect(endpoint(name))), Rc::clone(&seen));
         async move {
             for channel in channels.into_iter().cycle() {
                 let lease = timeout(SECOND / 8, grant(channel, 2)).await;
@@ -203,7 +217,11 @@ fn transcript(seed: u64) -> Vec<String> {
     it.sim.bounce(it.leader());
     it.wait(SECOND * 3);
     it.sim.partition("a", "b");
-    it.wait(SECOND * 2);
+    it.cluster.pause("c");
+    it.wait(SECOND);
+    it.cluster.resume("c");
+    it.cluster.set_sync_time("a", SECOND / 50);
+    it.wait(SECOND);
     let mut lines = lines.take();
     assert!(lines.iter().any(|line| line.contains("Ok(Ok(")), "{lines:#?}");
     lines.extend(THREE.map(|name| it.cluster.log(name)).concat().lines().map(String::from));
@@ -243,4 +261,210 @@ fn a_panic_in_a_member_fails_the_simulation() {
     let mut it = Simulation::on(network.ephemeral_ports(50_000..=50_000), Cluster::builder(THREE));
     let error = (0..1000).find_map(|_| it.sim.step().err()).expect("one port is too few");
     assert!(error.to_string().contains("panicked"), "{error}");
+}
+
+#[test]
+fn only_the_endpoint_decides_when_a_silent_member_is_given_up() {
+    type Settings = fn(Endpoint) -> Endpoint;
+    let cases: [(Settings, Option<u64>); 3] = [
+        (|plain| plain, None),
+        (|plain| plain.timeout(SECOND * 7), Some(7)),
+        (
+            |plain| plain.http2_keep_alive_interval(SECOND * 10).keep_alive_timeout(SECOND * 3),
+            Some(13),
+        ),
+    ];
+    for (settings, expected) in cases {
+        Simulation::coarse(Cluster::builder(["a"])).run(async move |cluster| {
+            let channel = cluster.connect(settings(endpoint("a")));
+            put(channel.clone(), "served").await?;
+            turmoil::partition("a", "client-1");
+            let began = Instant::now();
+            let ended = timeout(SECOND * 60, put(channel, "lost")).await.ok();
+            let failed_after = ended.map(|put| put.map_or(began.elapsed().as_secs(), |()| 0));
+            assert_eq!(failed_after, expected);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_connector_serves_any_task_and_names_the_members() {
+    let mut it = Simulation::coarse(Cluster::builder(THREE));
+    it.sim.crash("a");
+    it.run(async |cluster| {
+        let (settings, connector) =
+            (endpoint("any-member").connect_timeout(SECOND), cluster.connector());
+        let connected = tokio::spawn(async move {
+            let first = settings.connect_with_connector(connector.clone()).await;
+            first.expect_err("a host that has crashed is silent");
+            settings.connect_with_connector(connector).await
+        });
+        put(connected.await??, "served").await?;
+        let error =
+            put(cluster.connect(endpoint("typo")), "lost").await.expect_err("it is no member");
+        assert!(error.to_string().contains("use a, b, c or any-member"), "{error}");
+        Ok(())
+    });
+}
+
+#[test]
+fn an_attempt_that_stays_held_blocks_no_later_one() {
+    let mut it = Simulation::coarse(Cluster::builder(["a"]));
+    it.run(async |cluster| {
+        let channel = cluster.connect(endpoint("a").connect_timeout(SECOND * 3));
+        turmoil::hold("a", "client-1");
+        put(channel.clone(), "held").await.expect_err("no packet arrives");
+        turmoil::repair("a", "client-1");
+        put(channel, "served").await
+    });
+}
+
+#[test]
+fn a_paused_leader_is_silent_and_is_replaced() {
+    let mut network = turmoil::Builder::new();
+    let network = network.rng_seed(1).tick_duration(SECOND / 100).tcp_capacity(8);
+    let mut it = Simulation::on(network, Cluster::builder(THREE));
+    it.run(async |cluster| put(cluster.channel(), "old").await);
+    let paused = it.leader();
+    it.cluster.pause(paused);
+    let log = it.cluster.log(paused);
+    assert!(log.ends_with("\"msg\":\"injected a fault\",\"fault\":\"pause\"}\n"), "{log}");
+    it.wait(SECOND * 20);
+    assert_ne!(it.leader(), paused);
+    it.run(async move |cluster| {
+        put(cluster.channel_to(cluster.leader().ok_or("nobody leads")?), "new").await?;
+        let channel = endpoint(paused).connect_with_connector(cluster.connector()).await?;
+        let mut read = Box::pin(expect(channel, "new"));
+        timeout(SECOND * 5, &mut read).await.expect_err("only its kernel answers");
+        assert_eq!(cluster.log(paused), log);
+        cluster.resume(paused);
+        read.await
+    });
+}
+
+#[test]
+fn a_wiped_member_returns_only_with_self_repair() {
+    for repairs in [true, false] {
+        let mut it = Simulation::coarse(Cluster::builder(THREE));
+        it.run(async |cluster| put(cluster.channel(), "kept").await);
+        it.sim.crash("a");
+        it.cluster.wipe_disk("a");
+        it.cluster.set_flags("a", [format!("--self-repair={repairs}")]);
+        it.sim.bounce("a");
+        if repairs {
+            it.run(async |cluster| expect(cluster.channel_to("a"), "kept").await);
+            let log = it.cluster.log("a");
+            for line in ["\"crash\"", "\"wipe-disk\"", "fetched the state from the other members"] {
+                assert!(log.contains(line), "{line} is not in {log}");
+            }
+        } else {
+            let error = (0..1000).find_map(|_| it.sim.step().err()).expect("the start fails");
+            assert!(error.to_string().contains("already been bootstrapped"), "{error}");
+        }
+    }
+}
+
+#[test]
+fn a_disk_stalls_until_it_is_quick_again() {
+    Simulation::coarse(Cluster::builder(["a"])).run(async |cluster| {
+        let channel = cluster.connect(endpoint("a"));
+        cluster.set_sync_time("a", SECOND);
+        let began = Instant::now();
+        put(channel.clone(), "slow").await?;
+        assert_eq!(began.elapsed().as_secs(), 1);
+        cluster.set_sync_time("a", Duration::MAX);
+        let mut stalled = Box::pin(put(channel, "stalled"));
+        timeout(SECOND * 3, &mut stalled).await.expect_err("the sync does not end");
+        cluster.set_sync_time("a", Duration::ZERO);
+        timeout(SECOND / 2, stalled).await?
+    });
+}
+
+#[test]
+fn members_start_from_a_snapshot_and_a_restart_changes_their_flags() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_owned();
+    Simulation::coarse(Cluster::builder(["source"])).run(async move |cluster| {
+        put(cluster.channel(), "saved").await?;
+        let mut source = MaintenanceClient::new(cluster.channel());
+        let pieces = source.snapshot(pb::SnapshotRequest {}).await?.into_inner();
+        let pieces: Vec<_> = pieces.map(|piece| piece.unwrap().blob).collect().await;
+        Ok(std::fs::write(path, pieces.concat())?)
+    });
+    let flags = ["--quota-backend-bytes=1000", "--data-dir=/var/lib/etcd", "--etcd-rollback=3.7"];
+    let mut it = Simulation::coarse(Cluster::builder(THREE).snapshot(file.path()).flags(flags));
+    it.run(async |cluster| {
+        for name in THREE {
+            expect(cluster.channel_to(name), "saved").await?;
+        }
+        let error = put(cluster.channel(), "refused").await.expect_err("the quota is full");
+        assert!(error.to_string().contains("database space exceeded"), "{error}");
+        Ok(())
+    });
+    for name in THREE {
+        it.cluster.set_flags(name, ["--quota-backend-bytes=1000000"]);
+        it.sim.bounce(name);
+    }
+    it.run(async |cluster| {
+        let status = MaintenanceClient::new(cluster.channel()).status(pb::StatusRequest {}).await?;
+        assert_eq!(status.into_inner().db_size_quota, 1_000_000);
+        expect(cluster.channel(), "saved").await
+    });
+}
+
+#[test]
+fn a_mistake_in_a_test_is_named() {
+    let mistakes: [(fn(), &str); 5] = [
+        (|| drop(Cluster::builder(["a"]).flags(["--typo"])), "flag provided but not defined"),
+        (|| drop(Cluster::builder(["a"]).flags(["--heartbeat-interval=900"])), "5 times"),
+        (
+            || drop(Simulation::coarse(Cluster::builder(["a"]).snapshot("Cargo.toml"))),
+            "cannot read the snapshot Cargo.toml",
+        ),
+        (|| Simulation::coarse(Cluster::builder(["a"])).cluster.wipe_disk("a"), "`crash` it first"),
+        (
+            || {
+                let mut it = Simulation::coarse(Cluster::builder(["a"]));
+                it.sim.crash("a");
+                it.cluster.pause("a");
+            },
+            "`bounce` it first",
+        ),
+    ];
+    for (mistake, words) in mistakes {
+        let panic = std::panic::catch_unwind(mistake).expect_err(words);
+        let message = panic.downcast_ref::<String>().expect("it has a message");
+        assert!(message.contains(words), "{message}");
+    }
+}
+
+/// Runs a library that knows nothing of simulations. Returns what its `select!` has chosen.
+fn careless_library(seed: u64, panics: bool) -> Vec<&'static str> {
+    let choices = Rc::new(RefCell::new(Vec::new()));
+    let chosen = Rc::clone(&choices);
+    Simulation::new(seed, Cluster::builder(["a"])).run(async move |cluster| {
+        let channel = cluster.connect(endpoint("a"));
+        tokio::spawn(async move { assert!(!panics, "a bug in a background task") });
+        for _ in 0..32 {
+            let value =
+                tokio::select! { one = async { "one" } => one, other = async { "other" } => other };
+            put(channel.clone(), value).await?;
+            chosen.borrow_mut().push(value);
+        }
+        Ok(())
+    });
+    choices.take()
+}
+
+#[test]
+fn foreign_code_repeats_and_its_panic_fails_the_run_or_a_warning_says_why_not() {
+    let repeats = careless_library(1, false) == careless_library(1, false);
+    let fails = std::panic::catch_unwind(|| careless_library(1, true)).is_err();
+    // The warning must get past the capture of a test that passes.
+    let program = std::env::current_exe().unwrap();
+    let passed = Command::new(program).arg("a_disk_stalls").output().unwrap();
+    let warns = String::from_utf8_lossy(&passed.stderr).contains("lacks `--cfg tokio_unstable`");
+    assert!(passed.status.success());
+    assert_eq!([repeats, fails, !warns], [HAS_TOKIO_UNSTABLE; 3]);
 }

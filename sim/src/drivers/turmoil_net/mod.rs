@@ -97,6 +97,7 @@ impl TurmoilRun {
             .seed(knobs.seed)
             .sync_time(knobs.sync)
             .configure(|at, config| with_knobs(config, at, knobs))
+            .without_foreign_hosts()
             .add_to(&mut sim);
         let access = Rc::new(TurmoilAccess::new(scenario));
         let (trace, timeline) = (Trace::default(), Timeline::default());

@@ -1,7 +1,4 @@
 //! A user's own code as a client of the simulated cluster.
-//!
-//! tonic's channels are `Send`, and the world's sockets are not. So a channel asks the clients' host
-//! for each connection, and gets a pipe that a task there relays.
 
 use super::net::{Wire, WorldNet};
 use super::{World, on_a_thread};
@@ -10,30 +7,26 @@ use crate::language::{Level, Scenario};
 use crate::machine::member::name;
 use crate::machine::random::Random;
 use crate::run::{Report, Violation};
-use http::Uri;
-use hyper_util::rt::TokioIo;
+use keel_turmoil::{Connector, MemberNetwork};
+use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::DuplexStream;
-use tokio::sync::{mpsc, oneshot};
-use tokio::task::{LocalSet, spawn_local};
-use tonic::codegen::{BoxFuture, Service};
+use tokio::sync::oneshot;
+use tokio::task::LocalSet;
 use tonic::transport::{Channel, Endpoint};
 
 /// How long an application may go on after the faults have ended.
 const OVERTIME: Duration = Duration::from_secs(300);
-/// The timeout for connecting to one member, and the interval and the timeout of pings.
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(1);
-const PIPE_BYTES: usize = 64 << 10;
 /// More polls of an application at one instant are taken for a busy loop.
 const POLLS_MAX: u32 = 100_000;
 
 impl Scenario {
     /// Runs it in the simulator, with your code as one more client. Returns that code's result.
+    ///
+    /// New tests are better written with `keel-turmoil`, where the code of other libraries repeats too.
     ///
     /// The application starts at `0s`, before the first election. It runs on tokio with simulated time,
     /// and may spawn tasks. The same scenario gives the same run as long as the application is
@@ -77,12 +70,9 @@ impl Scenario {
 }
 
 /// An application's access to the cluster of [`Scenario::run_application`].
-///
-/// A channel connects at its first call, and again after its connection broke or a ping went unanswered
-/// for a second. It neither retries calls nor limits their time.
 #[derive(Clone, Debug)]
 pub struct SimulatedCluster {
-    dials: mpsc::UnboundedSender<DialRequest>,
+    connector: Connector,
     members: Vec<String>,
 }
 
@@ -93,13 +83,21 @@ impl SimulatedCluster {
         &self.members
     }
 
-    /// A channel to any member that accepts its connection. The seed decides which.
+    /// A channel with the timeouts, pings and limits of your own `endpoint`, and no others. Its URL names a member, as
+    /// in `http://n1:2379`, or `any-member`. It connects at its first call.
     #[must_use]
-    pub fn channel(&self) -> Channel {
-        self.lazy_channel(None)
+    pub fn connect(&self, endpoint: Endpoint) -> Channel {
+        self.connector.clone().into_channel(endpoint)
     }
 
-    /// A channel to one member, such as `n1`.
+    /// A channel to any member that accepts its connection. The seed decides which. It connects again after a ping has
+    /// gone unanswered for a second, so it hides an application's lack of timeouts.
+    #[must_use]
+    pub fn channel(&self) -> Channel {
+        self.connector.clone().into_watchful_channel(None)
+    }
+
+    /// A [channel](SimulatedCluster::channel) to one member, such as `n1`.
     ///
     /// # Panics
     ///
@@ -107,59 +105,24 @@ impl SimulatedCluster {
     #[must_use]
     #[track_caller]
     pub fn channel_to(&self, member: &str) -> Channel {
-        let found = self.members.iter().position(|name| name == member);
-        assert!(found.is_some(), "there is no member {member:?}: use {}", self.members.join(", "));
-        self.lazy_channel(found)
-    }
-
-    fn lazy_channel(&self, member: Option<usize>) -> Channel {
-        Endpoint::from_static("http://keel")
-            .http2_keep_alive_interval(CONNECTION_TIMEOUT)
-            .keep_alive_timeout(CONNECTION_TIMEOUT)
-            .connect_with_connector_lazy(PipeConnector { dials: self.dials.clone(), member })
-    }
-}
-
-struct DialRequest {
-    /// `None` for any member.
-    member: Option<usize>,
-    reply: oneshot::Sender<io::Result<DuplexStream>>,
-}
-
-struct PipeConnector {
-    dials: mpsc::UnboundedSender<DialRequest>,
-    member: Option<usize>,
-}
-
-impl Service<Uri> for PipeConnector {
-    type Response = TokioIo<DuplexStream>;
-    type Error = io::Error;
-    type Future = BoxFuture<Self::Response, io::Error>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: Uri) -> Self::Future {
-        let (reply, pipe) = oneshot::channel();
-        // A request that nobody takes drops its reply.
-        let _ = self.dials.send(DialRequest { member: self.member, reply });
-        Box::pin(async {
-            pipe.await.map_err(|_| io::Error::other("the simulation has ended"))?.map(TokioIo::new)
-        })
+        let found = self.members.iter().any(|name| name == member);
+        assert!(found, "there is no member {member:?}: use {}", self.members.join(", "));
+        self.connector.clone().into_watchful_channel(Some(member))
     }
 }
 
 impl World {
     fn start_application(&mut self, application: impl AsyncFnOnce(SimulatedCluster) + 'static) {
-        let (dials, requests) = mpsc::unbounded_channel();
-        let cluster =
-            SimulatedCluster { dials, members: (0..self.machines.len()).map(name).collect() };
-        let (net, running) = (WorldNet::of_clients(&self.context), Rc::new(()));
+        let net = WorldNet::of_clients(&self.context);
+        let random = Rc::new(RefCell::new(Random::stream(net.knobs().seed, "application")));
+        let members: Vec<String> = (0..self.machines.len()).map(name).collect();
+        let (connector, serve) =
+            Connector::on(ApplicationNet { net, members: members.clone(), random });
+        let (cluster, running) = (SimulatedCluster { connector, members }, Rc::new(()));
         self.application = Some(Rc::downgrade(&running));
         self.scheduler.spawn_client(async move {
             let tasks = LocalSet::new();
-            tasks.spawn_local(serve_dials(net, requests));
+            tasks.spawn_local(serve);
             fail_if_spinning(tasks.run_until(application(cluster))).await;
             drop(running);
             // The relays stand still from here on, so tasks that are left over cannot keep the cluster busy.
@@ -195,33 +158,28 @@ async fn fail_if_spinning(application: impl Future<Output = ()>) {
     counted.await;
 }
 
-async fn serve_dials(net: WorldNet, mut requests: mpsc::UnboundedReceiver<DialRequest>) {
-    let mut random = Random::stream(net.knobs().seed, "application");
-    while let Some(DialRequest { member, reply }) = requests.recv().await {
-        let mut members = member.map_or_else(|| net.endpoints(), |member| vec![member]);
-        random.shuffle(&mut members);
-        let net = net.clone();
-        spawn_local(async move {
-            let mut wire = match dial_first(&net, members).await {
-                Ok(wire) => wire,
-                Err(error) => return drop(reply.send(Err(error))),
-            };
-            let (theirs, mut ours) = tokio::io::duplex(PIPE_BYTES);
-            drop(reply.send(Ok(theirs)));
-            // The channel sees a broken connection as the end of its pipe.
-            let _ = tokio::io::copy_bidirectional(&mut ours, &mut wire).await;
-        });
-    }
+/// The world's network, as the application's connections see it.
+#[derive(Clone)]
+struct ApplicationNet {
+    net: WorldNet,
+    members: Vec<String>,
+    random: Rc<RefCell<Random>>,
 }
 
-async fn dial_first(net: &WorldNet, members: Vec<usize>) -> io::Result<Wire> {
-    let mut last_error = io::ErrorKind::NotFound.into();
-    for member in members {
-        last_error = match tokio::time::timeout(CONNECTION_TIMEOUT, net.dial(member)).await {
-            Ok(Ok(wire)) => return Ok(wire),
-            Ok(Err(error)) => error,
-            Err(elapsed) => elapsed.into(),
-        };
+impl MemberNetwork for ApplicationNet {
+    type Stream = Wire;
+
+    fn names(&self) -> Vec<String> {
+        self.members.clone()
     }
-    Err(last_error)
+
+    fn any_member(&self) -> Vec<usize> {
+        let mut members = self.net.endpoints();
+        self.random.borrow_mut().shuffle(&mut members);
+        members
+    }
+
+    async fn dial(&self, member: usize) -> io::Result<Wire> {
+        self.net.dial(member).await
+    }
 }

@@ -4,6 +4,7 @@ mod autopilot;
 mod backups;
 mod compat;
 mod member;
+mod node;
 mod rollback;
 mod root_password;
 pub(super) mod traffic;
@@ -16,6 +17,8 @@ pub use compat::{COMPACT_AT_QUOTA, DISCONNECT_CLIENTS, PEERS_RESTRICTED};
 pub use compat::{NO_REDIRECTS, UNSAFE_NO_FSYNC};
 #[doc(hidden)]
 pub use member::MemberConfig;
+#[doc(hidden)]
+pub use node::{CLUSTER_TOKEN_DEFAULT, default_node};
 // The released name. A deprecated type alias would break imports of the variants.
 pub use rollback::RollbackSetting as WayBackSetting;
 pub use rollback::{EtcdVersion, RollbackSetting};
