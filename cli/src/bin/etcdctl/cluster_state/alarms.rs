@@ -1,7 +1,7 @@
 //! What an alarm means, and what ends it.
 
 use keel_wire::messages::pb::etcdserverpb as pb;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Alarm {
@@ -10,7 +10,7 @@ pub(crate) enum Alarm {
 }
 
 /// The alarms, each with the ids of the members that it names.
-pub(crate) type RaisedAlarms = BTreeMap<Alarm, Vec<u64>>;
+pub(crate) type RaisedAlarms = BTreeMap<Alarm, BTreeSet<u64>>;
 
 impl Alarm {
     /// The alarms among a status's errors. Asking for the list of alarms would need a quorum.

@@ -39,7 +39,7 @@ impl Api {
             })),
             "/cluster" => self.cluster.state(arguments["living"].as_u64()).await,
             "/space" => space::shares(client).await,
-            "/autopilot" => Ok(autopilot::status(&self.cluster.responsive()).await),
+            "/autopilot" => Ok(autopilot::status(&self.client).await),
             "/activity" => self.activity.so_far(),
             "/level" => {
                 tree::level(client, &bytes("prefix")?, &bytes("from")?, is_set("sizes")).await

@@ -7,7 +7,7 @@ use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use serde_json::{Value, json};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::timeout;
 
 /// Asks the members again and again. It remembers who they are, so it depends on no single one.
@@ -33,8 +33,6 @@ struct Known {
     was_committed: u64,
     /// The command line's endpoint with the most current data.
     source: Option<String>,
-    /// Those of them that have not answered in time.
-    hanging: Vec<String>,
 }
 
 impl ClusterView {
@@ -47,15 +45,6 @@ impl ClusterView {
     pub(super) fn source(&self) -> CtlClient {
         let source = self.known.borrow().source.clone();
         source.and_then(|it| self.client_of(&it)).unwrap_or_else(|| self.client.clone())
-    }
-
-    /// The command line's client, without the endpoints that hang while there are others.
-    pub(super) fn responsive(&self) -> CtlClient {
-        let (mut client, known) = (self.client.clone(), self.known.borrow());
-        if known.hanging.len() < client.endpoints.len() {
-            client.endpoints.retain(|endpoint| !known.hanging.contains(endpoint));
-        }
-        client
     }
 
     /// All members with what they tell. `living` is the size of the current keys, if the page has measured it.
@@ -180,8 +169,6 @@ impl Known {
         });
         let source = current.or_else(|| at_given().rev().max_by_key(rank));
         self.source = source.filter(|it| it.id().is_some()).map(|it| it.endpoint.clone());
-        let hanging = at_given().filter(|it| it.took >= ANSWER_TIMEOUT);
-        self.hanging = hanging.map(|it| it.endpoint.clone()).collect();
         self.was_committed = std::mem::replace(&mut self.committed, state.committed());
     }
 
@@ -205,7 +192,7 @@ impl Known {
             Some(member) => member.name.clone(),
             None => format!("the removed member {id:x}"),
         };
-        let shown = |(alarm, members): (Alarm, Vec<u64>)| {
+        let shown = |(alarm, members): (Alarm, BTreeSet<u64>)| {
             let revision = status.header.unwrap_or_default().revision;
             let cure = match alarm {
                 Alarm::NoSpace => space_cure(revision, status.db_size, living),

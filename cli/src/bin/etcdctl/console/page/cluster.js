@@ -69,7 +69,11 @@ export async function showAutopilot() {
 
 // An etcd sends every change while it is counted, so counting begins only when somebody opens this view.
 export async function showActivity() {
-  if (byId("activity-view").hidden) return;
+  if (byId("activity-view").hidden) {
+    // Old counts must not greet whoever returns.
+    for (const part of [byId("activity").tBodies[0], byId("activity-span"), byId("activity-gaps")]) part.replaceChildren();
+    return;
+  }
   const { seconds, spans, hasReads, silent, prefixes } = await call("activity");
   byId("activity-title").textContent = `${hasReads ? "Reads and writes" : "Writes"} by prefix`;
   byId("activity-gaps").textContent = silent.length ? `The calls at ${silent.join(", ")} are missing: no count comes from there.` : "";
