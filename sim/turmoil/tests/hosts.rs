@@ -414,6 +414,18 @@ fn members_start_from_a_snapshot_and_a_restart_changes_their_flags() {
 }
 
 #[test]
+fn members_start_from_a_snapshot_of_etcd() {
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cli/tests/utl/etcd.db");
+    Simulation::coarse(Cluster::builder(THREE).snapshot(file)).run(async |cluster| {
+        let get = pb::RangeRequest { key: "key27".into(), ..Default::default() };
+        let found = KvClient::new(cluster.channel()).range(get).await?.into_inner();
+        assert_eq!(found.kvs[0].value, "value27");
+        assert_eq!(found.header.map(|header| header.revision), Some(46));
+        put(cluster.channel(), "served").await
+    });
+}
+
+#[test]
 fn a_mistake_in_a_test_is_named() {
     let mistakes: [(fn(), &str); 5] = [
         (|| drop(Cluster::builder(["a"]).flags(["--typo"])), "flag provided but not defined"),
