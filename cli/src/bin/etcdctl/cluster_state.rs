@@ -6,7 +6,7 @@ pub(super) mod metrics;
 use crate::client::CtlClient;
 use crate::login::Identity;
 use crate::member_health::MemberHealth;
-use alarms::{Alarm, RaisedAlarms};
+use alarms::{AlarmKind, RaisedAlarms};
 use futures_util::future::join_all;
 use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -67,7 +67,7 @@ impl ClusterState {
     }
 
     pub(super) fn alarms(&self) -> RaisedAlarms {
-        self.foremost().and_then(MemberState::status).map(Alarm::raised).unwrap_or_default()
+        self.foremost().and_then(MemberState::status).map(AlarmKind::raised).unwrap_or_default()
     }
 
     pub(super) fn safeguards(&self) -> Safeguards {

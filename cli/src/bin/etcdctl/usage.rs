@@ -1,7 +1,7 @@
 //! `usage`: which keys take up the space of a cluster.
 
 use super::client::CtlClient;
-use super::cluster_state::alarms::{Alarm, space_cure};
+use super::cluster_state::alarms::{AlarmKind, space_cure};
 use super::endpoint::DENIED;
 use super::key_history::{self, CHEAP, KeyHistory, KeyRange};
 use super::key_pages::{KeyPages, prefix_of};
@@ -247,12 +247,12 @@ impl StoreFacts {
 
     /// The names of the alarms that are raised.
     fn alarms(&self) -> Vec<&'static str> {
-        let raised = self.status.as_ref().map(Alarm::raised).unwrap_or_default();
-        raised.into_keys().map(Alarm::name).collect()
+        let raised = self.status.as_ref().map(AlarmKind::raised).unwrap_or_default();
+        raised.into_keys().map(AlarmKind::name).collect()
     }
 
     fn is_full(&self) -> bool {
-        self.alarms().contains(&Alarm::NoSpace.name())
+        self.alarms().contains(&AlarmKind::NoSpace.name())
     }
 
     /// Says that the figures lack the history, and how much that may be.

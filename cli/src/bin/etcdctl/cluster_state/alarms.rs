@@ -4,20 +4,20 @@ use keel_wire::messages::pb::etcdserverpb as pb;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Alarm {
+pub(crate) enum AlarmKind {
     NoSpace,
     Corrupt,
 }
 
 /// The alarms, each with the ids of the members that it names.
-pub(crate) type RaisedAlarms = BTreeMap<Alarm, BTreeSet<u64>>;
+pub(crate) type RaisedAlarms = BTreeMap<AlarmKind, BTreeSet<u64>>;
 
-impl Alarm {
+impl AlarmKind {
     /// The alarms among a status's errors. Asking for the list of alarms would need a quorum.
     pub(crate) fn raised(status: &pb::StatusResponse) -> RaisedAlarms {
         let mut raised = RaisedAlarms::new();
         for error in &status.errors {
-            if let Some((alarm, member)) = Alarm::parse(error) {
+            if let Some((alarm, member)) = AlarmKind::parse(error) {
                 raised.entry(alarm).or_default().extend(member);
             }
         }
@@ -25,17 +25,18 @@ impl Alarm {
     }
 
     /// The alarm and the member in an error such as `memberID:7 alarm:NOSPACE`.
-    pub(crate) fn parse(error: &str) -> Option<(Alarm, Option<u64>)> {
+    pub(crate) fn parse(error: &str) -> Option<(AlarmKind, Option<u64>)> {
         let field = |name| error.split_whitespace().find_map(|word| word.strip_prefix(name));
         let name = field("alarm:")?;
-        let alarm = [Alarm::NoSpace, Alarm::Corrupt].into_iter().find(|it| it.name() == name)?;
+        let alarm =
+            [AlarmKind::NoSpace, AlarmKind::Corrupt].into_iter().find(|it| it.name() == name)?;
         Some((alarm, field("memberID:").and_then(|id| id.parse().ok())))
     }
 
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Alarm::NoSpace => "NOSPACE",
-            Alarm::Corrupt => "CORRUPT",
+            AlarmKind::NoSpace => "NOSPACE",
+            AlarmKind::Corrupt => "CORRUPT",
         }
     }
 
@@ -43,14 +44,18 @@ impl Alarm {
     pub(crate) fn meaning(self, members: &[String]) -> String {
         let named = members.join(", ");
         let cause = match (self, members) {
-            (Alarm::NoSpace, []) => String::from("the quota is full"),
-            (Alarm::NoSpace, _) => format!("the quota is full on {named}"),
-            (Alarm::Corrupt, []) => String::from("no majority of the members agrees on the data"),
-            (Alarm::Corrupt, _) => format!("the data on {named} is damaged or differs"),
+            (AlarmKind::NoSpace, []) => String::from("the quota is full"),
+            (AlarmKind::NoSpace, _) => format!("the quota is full on {named}"),
+            (AlarmKind::Corrupt, []) => {
+                String::from("no majority of the members agrees on the data")
+            }
+            (AlarmKind::Corrupt, _) => format!("the data on {named} is damaged or differs"),
         };
         let effect = match self {
-            Alarm::NoSpace => "All members refuse writes. Reads, deletions and compactions work.",
-            Alarm::Corrupt => "All members refuse writes, so that none builds on wrong data.",
+            AlarmKind::NoSpace => {
+                "All members refuse writes. Reads, deletions and compactions work."
+            }
+            AlarmKind::Corrupt => "All members refuse writes, so that none builds on wrong data.",
         };
         format!("The alarm {} is raised: {cause}. {effect}", self.name())
     }
@@ -86,14 +91,14 @@ mod tests {
     #[test]
     fn alarms_are_found_in_the_words_of_each_version() {
         for (error, expected) in [
-            ("memberID:7 alarm:NOSPACE", Some((Alarm::NoSpace, Some(7)))),
-            ("memberID:7 alarm:NOSPACE ", Some((Alarm::NoSpace, Some(7)))),
-            ("memberID:7  alarm:CORRUPT", Some((Alarm::Corrupt, Some(7)))),
-            ("alarm:CORRUPT ", Some((Alarm::Corrupt, None))),
+            ("memberID:7 alarm:NOSPACE", Some((AlarmKind::NoSpace, Some(7)))),
+            ("memberID:7 alarm:NOSPACE ", Some((AlarmKind::NoSpace, Some(7)))),
+            ("memberID:7  alarm:CORRUPT", Some((AlarmKind::Corrupt, Some(7)))),
+            ("alarm:CORRUPT ", Some((AlarmKind::Corrupt, None))),
             ("unhealthy: the alarm CORRUPT is raised", None),
             ("etcdserver: no leader", None),
         ] {
-            assert_eq!(Alarm::parse(error), expected, "{error}");
+            assert_eq!(AlarmKind::parse(error), expected, "{error}");
         }
     }
 }

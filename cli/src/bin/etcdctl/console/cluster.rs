@@ -1,7 +1,7 @@
 //! The members, their health and their space, and the endpoint from which all else is read.
 
 use crate::client::CtlClient;
-use crate::cluster_state::alarms::{Alarm, CORRUPTION_CURE, space_cure};
+use crate::cluster_state::alarms::{AlarmKind, CORRUPTION_CURE, space_cure};
 use crate::cluster_state::{ANSWER_TIMEOUT, ClusterState, MemberState};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::etcdserverpb as pb;
@@ -192,11 +192,11 @@ impl Known {
             Some(member) => member.name.clone(),
             None => format!("the removed member {id:x}"),
         };
-        let shown = |(alarm, members): (Alarm, BTreeSet<u64>)| {
+        let shown = |(alarm, members): (AlarmKind, BTreeSet<u64>)| {
             let revision = status.header.unwrap_or_default().revision;
             let cure = match alarm {
-                Alarm::NoSpace => space_cure(revision, status.db_size, living),
-                Alarm::Corrupt => CORRUPTION_CURE.map(String::from).to_vec(),
+                AlarmKind::NoSpace => space_cure(revision, status.db_size, living),
+                AlarmKind::Corrupt => CORRUPTION_CURE.map(String::from).to_vec(),
             };
             let meaning = alarm.meaning(&Vec::from_iter(members.iter().map(name)));
             json!({ "name": alarm.name(), "meaning": meaning, "cure": cure })
@@ -239,8 +239,8 @@ impl Known {
 
 /// A member's errors with each alarm once. The page explains those above the table.
 fn short_errors(member: &MemberState) -> Vec<String> {
-    let alarms = member.status().map(Alarm::raised).unwrap_or_default();
-    let others = member.errors().into_iter().filter(|error| Alarm::parse(error).is_none());
+    let alarms = member.status().map(AlarmKind::raised).unwrap_or_default();
+    let others = member.errors().into_iter().filter(|error| AlarmKind::parse(error).is_none());
     others.chain(alarms.keys().map(|alarm| format!("alarm {}", alarm.name()))).collect()
 }
 
