@@ -84,7 +84,7 @@ knobs! {
     "tie-breakers", tie_breakers: u64 as u64 = 0, in 0..=32, on EVERYWHERE;
     /// Whether membership changes that could cost the quorum are refused: 0 or 1.
     "strict", strict: u64 as u64 = 1, on LEVELS | PRIMITIVE | REAL;
-    /// The size of a generated store that the members start from, with a key for each KiB.
+    /// The size of a generated store that the members start from, as etcd counts it. Half of it is history.
     "store-size", store_size: u64 as Size = 0, in 0..=1 << 40, on WORLD | REAL;
     /// Number of clients that read and write. Each call goes to a random member.
     "clients", clients: u64 as u64 = 3, in 0..=10_000, on CORE | WORLD | TURMOIL | REAL;

@@ -16,9 +16,10 @@ use keel_wire::files::restore::restore_database;
 use std::io;
 use std::sync::Arc;
 
-/// What a generated key takes in a store, and how much of that is its value.
-const GENERATED_KEY_BYTES: u64 = 1024;
-const GENERATED_VALUE_BYTES: usize = 936;
+/// What a generated version takes in etcd's database, and how much of that is its value. Four such versions share a
+/// page, also after etcd's defragmentation, which fills pages only to 90%.
+const GENERATED_VERSION_BYTES: u64 = 1024;
+const GENERATED_VALUE_BYTES: usize = 840;
 /// The generated records that stay on the heap at most.
 const HEAP_BYTES: usize = 8 << 20;
 
@@ -100,19 +101,20 @@ fn delete_client_keys(store: &mut Store) {
     }
 }
 
-/// A store without history, whose values do not compress.
+/// A store whose values do not compress. Each key has two versions, so that a compaction leaves half of each file dead.
 fn generate(bytes: u64, spill: &mut dyn Spill) -> io::Result<Store> {
     let (mut import, mut random) = (Import::indexed_at_end(), Random::stream(0, "store"));
     let (mut value, mut record) = ([0; GENERATED_VALUE_BYTES], Vec::new());
     spill.begin_state()?;
-    for number in 0..bytes.div_ceil(GENERATED_KEY_BYTES).cast_signed() {
+    for number in 0..bytes.div_ceil(GENERATED_VERSION_BYTES).cast_signed() {
         for word in value.as_chunks_mut().0 {
             *word = random.number().to_le_bytes();
         }
-        let (key, main) = (format!("/store/{number:09}"), number + 2);
+        let (key, main, earlier) = (format!("/store/{:09}", number / 2), number + 2, number % 2);
+        let (create, version) = (main - earlier, earlier + 1);
         let fields = Fields { key: key.as_bytes(), value: &value, ..Fields::default() };
         record.clear();
-        record::encode(&Fields { create: main, modified: main, version: 1, ..fields }, &mut record);
+        record::encode(&Fields { create, modified: main, version, ..fields }, &mut record);
         import.push(Revision { main, sub: 0 }, false, &record).expect("the revisions rise");
         if import.unspilled() > HEAP_BYTES {
             let chunks = import.take_sealed();
