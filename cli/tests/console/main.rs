@@ -223,16 +223,16 @@ fn the_page_shows_nothing_old_as_current() {
         cannot_run("there is no Chromium that starts here");
     };
     with_cluster(3, &[], async |cluster| {
-        let healthy = "document.querySelectorAll('#members .good').length";
+        let answering = "document.querySelectorAll('#members .bar').length";
         let is_outdated = "document.getElementById('members-view').matches('.outdated')";
         let console = Console::at(&cluster.addrs()[..2].join(","), &[]);
         let mut page = Page::open(&program, &console.url).await;
-        page.until(healthy, 3).await;
+        page.until(answering, 3).await;
 
         // The first endpoint freezes. The others are still shown, and the second one serves the keys.
         cluster.members[0].signal(Signal::STOP);
         page.until(&shows("members", "does not answer"), true).await;
-        page.until(healthy, 2).await;
+        page.until(answering, 2).await;
         put(cluster.addr(1), "written-meanwhile", "v").await;
         page.click("List prefix").await;
         page.until(&shows("tree", "written-meanwhile"), true).await;
@@ -242,7 +242,7 @@ fn the_page_shows_nothing_old_as_current() {
         page.until(&shows("warnings", "No leader is known"), true).await;
         page.until(&shows("source", "may be outdated: its member has no leader"), true).await;
         [0, 2].into_iter().for_each(|at| cluster.members[at].signal(Signal::CONT));
-        page.until(healthy, 3).await;
+        page.until(answering, 3).await;
 
         console.program.signal(Signal::STOP);
         page.until(is_outdated, true).await;
