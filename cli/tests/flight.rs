@@ -242,8 +242,8 @@ fn a_page_shows_all_processes_and_values_only_on_request() {
         options.show_values = show_values;
         let page = Incident::replay(&[dir.path().into()], &options).expect("it replays").page();
         let count = |text| page.matches(text).count();
-        assert_eq!([" default starts\"", " stops\"", "\"AddUser\""].map(count), [2; 3]);
-        assert_eq!([">first = ", ">second = ", "</script>"].map(count), [3, 3, 1]);
+        assert_eq!(["\"default starts\"", "down: it stopped\"", "\"AddUser\""].map(count), [2; 3]);
+        assert_eq!([">first = ", ">second = ", "</script>"].map(count), [3, 3, 2]);
         assert_eq!((count("a-secret-value") > 0, count("a-password")), (show_values, 0));
     }
 }

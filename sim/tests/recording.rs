@@ -299,7 +299,7 @@ fn result_or_error(dir: &Path) -> String {
 }
 
 #[test]
-fn a_page_keeps_the_end_of_a_long_recording_and_a_window_shows_the_rest() {
+fn a_page_counts_all_calls_of_a_long_recording_and_a_window_shows_the_earlier_ones() {
     let mut hand = Hand::new("long");
     let mut inputs = Writer::new();
     for ticket in 1..=20_100 {
@@ -312,10 +312,29 @@ fn a_page_keeps_the_end_of_a_long_recording_and_a_window_shows_the_rest() {
         let mut options = IncidentOptions::default();
         (options.from, options.until) = (from.parse().ok(), until.parse().ok());
         let page = Incident::replay(std::slice::from_ref(&hand.dir), &options).ok()?.page();
-        Some((page.matches("linearizable reads").count(), page.contains("Incomplete before")))
+        let counted = page.split_once(r#"["calls",""#)?.1.split_once('"')?.0;
+        Some(format!("{} of {counted}", page.matches("linearizable reads").count()))
     };
-    assert_eq!(shown("", ""), Some((20_000, true)));
-    assert_eq!(shown("", "2026-01-01T00:00:00.5Z"), Some((100, false)));
-    assert_eq!(shown("2026-01-01T00:00:00.5Z", ""), Some((20_000, false)));
+    assert_eq!(shown("", "").as_deref(), Some("20000 of 20,100"));
+    assert_eq!(shown("", "2026-01-01T00:00:00.5Z").as_deref(), Some("100 of 100"));
+    assert_eq!(shown("2026-01-01T00:00:00.5Z", "").as_deref(), Some("20000 of 20,000"));
     assert_eq!(shown("", "2025-01-01T00:00:00Z"), None);
+}
+
+#[test]
+fn a_page_shows_a_freeze_also_in_a_window_that_lies_within_it() {
+    let mut hand = Hand::new("freeze");
+    let mut inputs = Writer::new();
+    hand.live(3, &mut inputs);
+    hand.now += 9;
+    hand.live(1, &mut inputs);
+    hand.write(RecordingKind::Inputs, 1, 0, &inputs);
+    for (from, until) in [("", ""), ("2026-01-01T00:00:06Z", "2026-01-01T00:00:07Z")] {
+        let mut options = IncidentOptions::default();
+        (options.from, options.until) = (from.parse().ok(), until.parse().ok());
+        let incident = Incident::replay(std::slice::from_ref(&hand.dir), &options);
+        let page = incident.expect("it replays").page();
+        // The freeze is known only from the node's deadline on.
+        assert!(page.contains(" stood still for 9.") && page.contains(r#","suspended","#));
+    }
 }

@@ -6,6 +6,7 @@
 use keel_sim::coverage::CoveragePoint;
 use keel_sim::explore::explore;
 use keel_sim::mutants::{FAST, Mutation, guards, why_harmless};
+use keel_sim::picture::ScenarioPage;
 use keel_sim::scenario::{Level, Platform, ScenarioFile};
 use keel_sim::{Scenario, turmoil_net};
 use libtest_mimic::{Arguments, Failed, Trial};
@@ -133,7 +134,14 @@ fn turmoil_trials() -> Vec<Trial> {
 
 fn passes_on_turmoil(scenario: &Scenario) -> Verdict {
     let failure = scenario.expect.failure(turmoil_net::run(scenario).err().as_ref());
-    failure.map_or(Ok(()), |why| Err(format!("{why}\n{scenario}").into()))
+    let Some(why) = failure else { return Ok(()) };
+    let (report, timeline) = turmoil_net::run_with_timeline(scenario);
+    let mut page = ScenarioPage::new("", scenario, true);
+    page.add_turmoil(&report, &timeline);
+    let file =
+        Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("turmoil-{:x}.html", report.trace));
+    fs::write(&file, page.html())?;
+    Err(format!("{why}\n{scenario}\nopen {} in a browser", file.display()).into())
 }
 
 /// By the hash of its name, so that nobody picks the easy ones, and a new test displaces no other.

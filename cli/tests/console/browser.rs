@@ -126,6 +126,16 @@ impl Page {
         self.value(&format!("{button}.click()")).await;
     }
 
+    /// Drags the mouse from one point to the right. Without a distance, it only points.
+    pub(crate) async fn drag(&mut self, (x, y): (f64, f64), distance: f64) {
+        let all =
+            [("mousePressed", x), ("mouseMoved", x + distance), ("mouseReleased", x + distance)];
+        for (kind, x) in if distance == 0.0 { &all[1..2] } else { &all[..] } {
+            let params = json!({ "type": kind, "x": x, "y": y, "button": "left", "clickCount": 1 });
+            self.call("Input.dispatchMouseEvent", params).await;
+        }
+    }
+
     /// Presses a key, as a person without a mouse does.
     pub(crate) async fn press(&mut self, key: &str) {
         let text = if key == "Enter" { "\r" } else { "" };

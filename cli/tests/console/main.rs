@@ -1,6 +1,7 @@
 //! `etcdctl console`: what it serves to whom, and its page in a real browser.
 
 mod browser;
+mod runs;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -45,7 +45,8 @@ impl Timeline {
                 let Some(line) = LogLine::parse(text) else { continue };
                 let since = line.date().map(|date| date.duration_since(TURMOIL_EPOCH));
                 let since = since.and_then(|it| Duration::try_from(it).ok());
-                at = since.map_or(at, |since| Instant(0).after(since));
+                // A fault has the date at which its member was last seen to run.
+                at = at.max(Instant(0).after(since.unwrap_or_default()));
                 state = match (line.injected_fault(), state) {
                     (Some("crash"), _) => ProcessState::Down,
                     (Some("pause"), ProcessState::Runs) => ProcessState::Suspended,

@@ -29,7 +29,9 @@ pub struct Timeline {
     pub(crate) end: Instant,
     /// When the faults have ended, unless the run has ended before.
     pub(crate) quiet: Option<Instant>,
-    /// The calls that the figures count.
+    /// The figures leave out the calls that were due before this time.
+    pub(crate) measured_from: Instant,
+    /// The calls that were due during the faults.
     pub(crate) calls: Vec<MeasuredCall>,
     /// The time of [`Availability::longest_gap`](crate::Availability::longest_gap).
     pub(crate) longest_gap: Option<Range<Instant>>,

@@ -3,6 +3,7 @@
 mod effects;
 mod exec;
 mod faults;
+mod page;
 mod rehearsal;
 mod sandbox;
 mod servers;

@@ -35,7 +35,7 @@ impl Monitor {
             time: call.begun..call.ended,
             code: call.code,
         };
-        timeline.end = now;
+        (timeline.measured_from, timeline.end) = (self.measured_from(), now);
         timeline.calls = self.calls_until(now).map(measured).collect();
         timeline.longest_gap = Some(self.longest_gap(now)).filter(|gap| !gap.is_empty());
         let quiet = self.calls.iter().map(|call| call.ended).fold(self.end(), Instant::max);

@@ -51,6 +51,7 @@ fn run_facts(mut run: RunModel) -> Value {
         "finding": run.finding.as_ref().map(|it| axis.finding(it)),
         "figures": run.figures,
         "lasted": axis.millis(run.time.end),
+        "measuredFrom": axis.millis(run.measured_from.max(run.time.start)),
         "quiet": run.quiet.map(|at| axis.millis(at)),
         "gap": run.longest_gap.as_ref().map(|gap| axis.span(gap)),
         "members": run.members,

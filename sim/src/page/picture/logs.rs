@@ -9,12 +9,13 @@ use super::words::with_names;
 use crate::run::{Clue, LogLine, ProcessState, Timeline};
 use std::collections::BTreeMap;
 
-/// The messages below the level of a warning that are events.
-const NOTABLE: [&str; 5] = [
+/// The messages that are events at any level.
+const NOTABLE: [&str; 6] = [
     "applied snapshot",
     "defragmenting",
     "finished defragmenting directory",
     "finished scheduled compaction",
+    "alarm raised",
     "alarm disarmed",
 ];
 const SHOWN_FIELDS: [&str; 2] = ["alarm", "took"];
@@ -31,10 +32,11 @@ pub(super) struct MemberLogs {
 }
 
 impl MemberLogs {
-    pub(super) fn of(timeline: &Timeline) -> MemberLogs {
+    /// A neighbouring deployment also logs, and is left out.
+    pub(super) fn of(timeline: &Timeline, members: usize) -> MemberLogs {
         let parse = |(at, member, text): &(_, usize, String)| {
             let line = LogLine::parse(text).filter(|line| line.field("level") != "debug")?;
-            Some((micros(*at), *member, line))
+            (*member < members).then(|| (micros(*at), *member, line))
         };
         let mut lines = Vec::from_iter(timeline.log_lines.iter().filter_map(parse));
         lines.sort_by_key(|(at, ..)| *at);
@@ -72,9 +74,7 @@ impl MemberLogs {
         for (at, member, line) in self.lines.iter().filter(|(at, ..)| *at > 0) {
             let kind = match line.field("level") {
                 _ if line.injected_fault().is_some() => continue,
-                _ if NOTABLE.contains(&line.message()) || line.message() == "alarm raised" => {
-                    EventKind::Note
-                }
+                _ if NOTABLE.contains(&line.message()) => EventKind::Note,
                 "info" => continue,
                 _ => EventKind::Warning,
             };
@@ -165,7 +165,7 @@ impl LoggedRoles {
     }
 
     fn on_process(&mut self, at: Micros, state: ProcessState) {
-        if state == ProcessState::Down {
+        if [self.process, state].contains(&ProcessState::Down) {
             self.role = ShownRole::WithoutLeader;
         }
         (self.process, self.is_provisional) = (state, false);

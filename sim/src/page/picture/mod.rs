@@ -53,9 +53,10 @@ pub fn turmoil_page(cluster: &keel_turmoil::Cluster) -> String {
     recorded.add_logs_of(cluster);
     recorded.end = recorded.log_lines.iter().map(|(at, ..)| *at).max().unwrap_or_default();
     let mut run = timeline::run_model(&recorded, cluster.names(), Vec::new(), false);
+    run.server = String::from("keel");
+    let headline = verdict::describe(&run);
     // The last change needs some room to be seen.
     run.time.end += run.time.end / 10;
-    let headline = verdict::describe(&run);
     html(PageModel { platform: "on turmoil", headline, runs: vec![run], ..PageModel::default() })
 }
 

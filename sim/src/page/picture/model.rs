@@ -40,6 +40,8 @@ pub(super) struct RunModel {
     /// Labels and values.
     pub(super) figures: Vec<(&'static str, String)>,
     pub(super) time: Range<Micros>,
+    /// The figures leave out the calls before this time.
+    pub(super) measured_from: Micros,
     /// When the faults have ended and the recovery has begun.
     pub(super) quiet: Option<Micros>,
     pub(super) longest_gap: Option<Range<Micros>>,
@@ -66,7 +68,7 @@ pub(super) struct RunModel {
 pub(super) struct Finding {
     /// A clause, such as "a read returned stale data".
     pub(super) summary: &'static str,
-    /// Sentences about the calls that are [numbered](CallMark::Numbered).
+    /// More sentences, which may speak of calls by their [numbers](CallMark::Numbered).
     pub(super) story: String,
     /// The check's own words.
     pub(super) detail: String,

@@ -18,7 +18,7 @@ pub(super) fn explain(roles: &mut [RoleChange], mut clues: Vec<TimedClue>, names
     roles.sort_by_key(|change| change.at);
     clues.sort_unstable();
     let members = names.iter().map(|_| Standing::default()).collect();
-    let mut story = RoleStory { clues, names, members, leader: None };
+    let mut story = RoleStory { clues, names, members, leader: None, vacancy: None };
     for change in roles {
         change.reason = change.reason.take().or_else(|| story.reason(change));
         story.advance(change);
@@ -32,6 +32,8 @@ struct RoleStory<'a> {
     members: Vec<Standing>,
     /// The member that was elected last.
     leader: Option<usize>,
+    /// How that member has ceased to lead, if it has.
+    vacancy: Option<&'static str>,
 }
 
 #[derive(Default)]
@@ -52,8 +54,9 @@ impl RoleStory<'_> {
         let is_new = member.last != Some((change.role, change.term));
         match (member.last, change.role) {
             (_, ShownRole::Suspended) => return,
-            (Some((ShownRole::Follows(_), _)), ShownRole::WithoutLeader) => {
-                member.loss.clone_from(&change.reason);
+            (Some((ShownRole::Follows(_), term)), ShownRole::WithoutLeader) => {
+                // A later term is the effect of an election, and not its cause.
+                member.loss = change.reason.clone().filter(|_| change.term == term);
             }
             (_, ShownRole::WithoutLeader) => {}
             (_, ShownRole::Down) => member.loss = None,
@@ -62,7 +65,10 @@ impl RoleStory<'_> {
             }
         }
         if is_new && change.role == ShownRole::Leads {
-            (member.elected, self.leader) = (change.at, Some(change.member));
+            (member.elected, self.leader, self.vacancy) = (change.at, Some(change.member), None);
+        } else if is_new && self.leader == Some(change.member) {
+            let is_down = change.role == ShownRole::Down;
+            self.vacancy.get_or_insert(if is_down { "had gone down" } else { "had stepped down" });
         }
         member.last = Some((change.role, change.term));
     }
@@ -72,21 +78,22 @@ impl RoleStory<'_> {
         match (role, change.role) {
             _ if (role, term) == (change.role, change.term) => None,
             (_, ShownRole::Down | ShownRole::Suspended) | (ShownRole::Down, _) => None,
-            (_, ShownRole::Leads) => Some(self.election(change)),
+            (_, ShownRole::Leads) => self.election(change),
             (ShownRole::Leads, _) => Some(self.abdication(change, term)),
             (ShownRole::Follows(leader), ShownRole::WithoutLeader) => {
                 self.loss(change, leader, term)
             }
             (_, ShownRole::WithoutLeader) => Some(self.campaign(change)),
-            (_, ShownRole::Follows(leader)) => Some(self.allegiance(change, leader)),
+            (_, ShownRole::Follows(_)) => Some(self.allegiance(change)),
         }
     }
 
     /// Why there was an election to win.
-    fn election(&self, change: &RoleChange) -> String {
+    fn election(&self, change: &RoleChange) -> Option<String> {
         let handover = self.leader.and_then(|leader| self.handover(leader, change.at));
-        let loss = self.members[change.member].loss.clone();
-        loss.or(handover).unwrap_or_else(|| String::from("it won the election"))
+        let vacancy = || self.vacancy.map(|how| format!("{} {how}", self.name(self.leader)));
+        let any_loss = || self.members.iter().find_map(|member| member.loss.clone());
+        self.members[change.member].loss.clone().or(handover).or_else(any_loss).or_else(vacancy)
     }
 
     fn abdication(&self, change: &RoleChange, led_term: u64) -> String {
@@ -103,7 +110,8 @@ impl RoleStory<'_> {
     fn loss(&self, change: &RoleChange, leader: Option<usize>, term: u64) -> Option<String> {
         let name = self.name(leader);
         if self.has(change, Clue::LeaderGone) {
-            return Some(format!("the process of {name} had ended"));
+            // Its process has ended, or something in between makes it look so.
+            return Some(format!("{name} closed its connections and refused new ones"));
         }
         let silence = || format!("{name} was not heard for an election timeout");
         leader
@@ -117,10 +125,10 @@ impl RoleStory<'_> {
         format!("{candidate} began an election")
     }
 
-    fn allegiance(&self, change: &RoleChange, leader: Option<usize>) -> String {
+    fn allegiance(&self, change: &RoleChange) -> String {
         match self.members[change.member].led_term == change.term {
-            true => format!("it heard from {} again", self.name(leader)),
-            false => format!("{} was elected", self.name(leader)),
+            true => String::from("no other leader was elected"),
+            false => format!("it learned who leads in term {}", change.term),
         }
     }
 

@@ -18,12 +18,12 @@ pub struct ScenarioPage {
 }
 
 impl ScenarioPage {
-    /// Begins a page. Its title is the scenario's first comment, or else `name`.
+    /// Begins a page. Its title is the first sentence of the scenario's comments, or else `name`.
     #[must_use]
     pub fn new(name: &str, scenario: &Scenario, show_values: bool) -> ScenarioPage {
-        let title = scenario.why.first().map_or(name, |line| line.trim()).to_owned();
-        let model =
-            PageModel { title, scenario: Some(scenario.to_string()), ..PageModel::default() };
+        let title = title(&scenario.why).unwrap_or_else(|| name.to_owned());
+        let (remarks, text) = (scenario.notes(), Some(scenario.to_string()));
+        let model = PageModel { title, remarks, scenario: text, ..PageModel::default() };
         ScenarioPage { scenario: scenario.clone(), show_values, model, figures: Vec::new() }
     }
 
@@ -89,6 +89,15 @@ impl ScenarioPage {
         self.model.runs.push(run);
         self.model.runs.last_mut().expect("it was just added")
     }
+}
+
+/// The first sentence. A line that begins with a capital letter begins a new one.
+fn title(comments: &[String]) -> Option<String> {
+    let mut lines = comments.iter().map(|line| line.trim());
+    let first = lines.find(|line| !line.is_empty())?;
+    let rest = lines.take_while(|line| line.starts_with(char::is_lowercase));
+    let text = rest.fold(first.to_owned(), |text, line| text + " " + line);
+    text.split(". ").next().map(|sentence| sentence.trim_end_matches('.').to_owned())
 }
 
 /// The time and the text of a line of [`Report::event_log`].

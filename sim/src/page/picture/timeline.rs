@@ -17,7 +17,7 @@ use keel_core::raft::Body;
 use std::collections::BTreeSet;
 use tonic::Code;
 
-/// A process ends or stands still within this time of its cause.
+/// The end of a process and its cause are dated at most this far apart, and on turmoil in either order.
 const AT_ONCE: Micros = 200 * MILLISECOND;
 
 /// `told` are the events that the driver has logged.
@@ -27,10 +27,11 @@ pub(super) fn run_model(
     told: Vec<(Micros, &str)>,
     show_values: bool,
 ) -> RunModel {
-    let (members, logs) =
-        (Vec::from_iter(names.into_iter().map(Into::into)), MemberLogs::of(timeline));
+    let members = Vec::from_iter(names.into_iter().map(Into::into));
+    let logs = MemberLogs::of(timeline, members.len());
     let mut run = RunModel {
         time: 0..micros(timeline.end).max(1),
+        measured_from: micros(timeline.measured_from),
         quiet: timeline.quiet.map(micros),
         longest_gap: timeline.longest_gap.as_ref().map(|gap| micros(gap.start)..micros(gap.end)),
         faults: faults::of_actions(timeline),
@@ -80,44 +81,52 @@ fn roles(timeline: &Timeline, logs: &MemberLogs, members: usize) -> Vec<RoleChan
 
 /// A process ends or stands still because of an action, or for a reason that the driver has told.
 fn explain_processes(run: &mut RunModel, timeline: &Timeline, told: &[(Micros, &str)]) {
-    let mut last_ended = vec![0; run.members.len()];
+    let mut started = vec![None; run.members.len()];
     for change in &mut run.roles {
-        let (at, member) = (change.at, change.member);
-        if !matches!(change.role, ShownRole::Down | ShownRole::Suspended) {
+        let since = match change.role {
+            ShownRole::Down => started[change.member].take(),
+            _ => Some(*started[change.member].get_or_insert(change.at)),
+        };
+        let (Some(since), ShownRole::Down | ShownRole::Suspended) = (since, change.role) else {
             continue;
-        }
-        let since = std::mem::replace(&mut last_ended[member], at);
-        let before = timeline.actions.partition_point(|(done, _)| micros(*done) <= at);
-        let actions = timeline.actions[..before].iter().rev();
-        let mut actions = actions.take_while(|(done, _)| micros(*done) >= since);
-        let action = actions.find(|(done, it)| {
-            let is_cause = match it.action {
-                Action::Pause(..) => change.role == ShownRole::Suspended,
-                Action::Kill(_) | Action::PowerOff(_) | Action::WipeDisk(_) => {
-                    at - micros(*done) < AT_ONCE
-                }
-                _ => is_graceful_stop(&it.action) && change.role == ShownRole::Down,
-            };
-            is_cause && it.these.contains(&member)
-        });
-        let near = told.iter().skip(told.partition_point(|(logged, _)| logged + AT_ONCE < at));
-        let mut near = near.take_while(|(logged, _)| *logged <= at);
-        let prefix = format!("{} ", run.members[member]);
-        let ending =
-            near.find_map(|(_, text)| text.strip_prefix(&prefix).filter(|it| is_ending(it)));
-        let ending = ending.map(|text| format!("it {}", words::without_quotations(text)));
-        change.reason = action.map(|(_, it)| format!("`{}`", it.action)).or(ending);
+        };
+        let name = &run.members[change.member];
+        change.reason = causing_action(change, since, timeline)
+            .map(|action| format!("`{action}`"))
+            .or_else(|| told_ending(change.at, name, told));
     }
 }
 
-fn is_graceful_stop(action: &Action) -> bool {
-    matches!(action, Action::Stop(_))
+fn causing_action<'a>(
+    change: &RoleChange,
+    started: Micros,
+    timeline: &'a Timeline,
+) -> Option<&'a Action> {
+    let before = timeline.actions.partition_point(|(at, _)| micros(*at) <= change.at + AT_ONCE);
+    let actions =
+        timeline.actions[..before].iter().rev().take_while(|(at, _)| micros(*at) >= started);
+    let actions = actions.filter(|(_, it)| it.these.contains(&change.member));
+    actions.map(|(_, it)| &it.action).find(|action| match action {
+        Action::Pause(..) => change.role == ShownRole::Suspended,
+        Action::Kill(_) | Action::PowerOff(_) | Action::WipeDisk(_) => {
+            change.role == ShownRole::Down
+        }
+        _ => is_graceful_stop(action) && change.role == ShownRole::Down,
+    })
 }
 
-/// Whether a driver's words about a member tell why its process has ended.
-fn is_ending(words: &str) -> bool {
-    let endings = ["ends:", "has ended", "stops:", "leaves", "loses its power", "is struck"];
-    endings.iter().any(|ending| words.starts_with(ending))
+fn is_graceful_stop(action: &Action) -> bool {
+    matches!(action, Action::Stop(_) | Action::Restart(_) | Action::RestartWith(..))
+}
+
+fn told_ending(at: Micros, name: &str, told: &[(Micros, &str)]) -> Option<String> {
+    const ENDINGS: [&str; 6] =
+        ["ends:", "has ended", "stops:", "leaves", "loses its power", "is struck"];
+    let near = &told[told.partition_point(|(logged, _)| logged + AT_ONCE < at)..];
+    let near = near.iter().take_while(|(logged, _)| *logged <= at);
+    let mut about = near.filter_map(|(_, text)| text.strip_prefix(name)?.strip_prefix(' '));
+    let ending = about.find(|text| ENDINGS.iter().any(|ending| text.starts_with(ending)))?;
+    Some(format!("it {}", words::without_quotations(ending)))
 }
 
 fn clues(timeline: &Timeline, logs: &MemberLogs, members: usize) -> Vec<TimedClue> {

@@ -156,8 +156,15 @@ pub(super) fn finding(
         };
     }
     let marked = || run.calls.iter().filter(|call| call.mark.is_some()).map(|call| &call.time);
-    let calls = marked().map(|it| it.start).min().zip(marked().map(|it| it.end).max());
-    finding.time = outage.or(calls.map(|(from, to)| from..to)).unwrap_or(finding.time);
+    // Of two calls in the wrong order, the end of the first matters.
+    let from = marked().map(|it| if numbered.len() > 1 { it.end } else { it.start }).min();
+    let calls = from.zip(marked().map(|it| it.end).max()).map(|(from, to)| from..to);
+    finding.time = outage.or(calls).unwrap_or(finding.time);
+    if let Some(objective) =
+        violation.what.strip_prefix("expected ").filter(|it| it.starts_with(violation.invariant))
+    {
+        finding.story = format!("The scenario has `expect {objective}`.");
+    }
     finding
 }
 

@@ -164,7 +164,7 @@ pub(super) fn count(number: u64) -> String {
 pub(super) fn duration(time: Duration) -> String {
     match time.as_millis() {
         ..10 => format!("{:.1} ms", time.as_secs_f64() * 1000.0),
-        millis @ 10..1000 => format!("{millis} ms"),
+        10..1000 => format!("{:.0} ms", time.as_secs_f64() * 1000.0),
         1000..120_000 => format!("{:.1} s", time.as_secs_f64()),
         _ => format!("{} min", (time.as_secs() + 30) / 60),
     }

@@ -8,10 +8,9 @@ use crate::page::picture::model::{
 };
 use crate::page::picture::{reasons, verdict, words};
 use crate::run::{Clue, Role};
+use jiff::Timestamp;
 use keel_core::NodeId;
-use keel_host::format_timestamp;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 /// A send and an arrival that are further apart are not taken for one message.
 const TRANSIT_MAX: Micros = 60 * SECOND;
@@ -40,6 +39,8 @@ pub(super) fn page_model(incident: &Incident) -> PageModel {
     reasons::explain(&mut run.roles, clues, &run.members);
     let [begin, end] = [run.roles.first(), run.roles.last()].map(|it| it.map_or(0, |it| it.at));
     run.time = begin..end.max(begin.saturating_add(1));
+    // A lane that only ends with the window has no reason to.
+    run.roles.retain(|change| change.role != ShownRole::Down || change.reason.is_some());
     run.messages = messages(&incident.lanes, &rows);
     run.figures = figures(&run);
     PageModel {
@@ -100,7 +101,8 @@ fn figures(run: &RunModel) -> Vec<(&'static str, String)> {
 }
 
 fn date(at: Micros) -> String {
-    format_timestamp(Duration::from_micros(at))
+    let date = i64::try_from(at / SECOND).ok().and_then(|it| Timestamp::from_second(it).ok());
+    date.unwrap_or_default().to_string()
 }
 
 /// Every member that appears, also one that was removed since, by name.

@@ -1,9 +1,9 @@
 
 // Draws the axis and the runs. A run has, from above: faults, latencies, failed calls, and a lane for each member.
 
-const FAULT = 20, FAULT_ROWS_MAX = 6, LATENCY = 132, FAILED = 30, BAND = 20, GAP = 10;
+const FAULT = 20, FAULT_ROWS_MAX = 6, LATENCY = 124, FAILED = 30, BAND = 20, GAP = 10, BRACKET = 16;
 // More calls than this are drawn as their density, and more messages not at all.
-const DOTS_MAX = 4000, MESSAGES_MAX = 400;
+const DOTS_MAX = 4000, MESSAGES_MAX = 400, TAILS_MAX = 150;
 const FONT = "12px system-ui, sans-serif";
 
 const view = { from: 0, to: lasted, left: 0, width: 0, kinds: facts.kinds.map(() => true), cursor: null };
@@ -64,7 +64,7 @@ function layOut(run, home) {
     ends[fault.row] = Math.max(fault.to, fault.from + (isRoomy ? widthOf(fault.text) + 14 : 0) * perPixel);
   }
   const hasCalls = run.calls.length > 0;
-  const latency = FAULT * ends.length + (ends.length ? 4 : 0), failed = latency + (hasCalls ? LATENCY + GAP : 0);
+  const latency = FAULT * ends.length + (ends.length ? 4 : 0), failed = latency + (hasCalls ? LATENCY + BRACKET : 0);
   const lanes = failed + (hasCalls ? FAILED + GAP : 0), lane = run.hasMessages ? BAND + 26 : BAND + 3;
   run.rows = { hasCalls, latency, failed, lanes, lane, height: lanes + lane * (run.members.length - 1) + BAND + 2 };
 }
@@ -91,6 +91,7 @@ function drawAxis(canvas) {
 
 function drawRun(run) {
   const { hasCalls, height } = run.rows;
+  run.isSummed = callsIn(run, view.from, view.to).some((call) => call.isGroup);
   beginCanvas(run.canvas, height);
   drawLabels(run);
   pen.beginPath();
@@ -98,8 +99,7 @@ function drawRun(run) {
   pen.clip();
   drawBackground(run);
   drawFaults(run);
-  if (hasCalls) drawCalls(run);
-  if (hasCalls) drawFailures(run);
+  if (hasCalls) [drawCalls, drawFailures, drawUncounted].forEach((draw) => draw(run));
   run.lanes.flat().filter(isVisible).forEach((role) => drawRole(run, role));
   run.shownMessages = messagesToShow(run);
   run.shownMessages.forEach((message) => drawMessage(run, message));
@@ -129,7 +129,8 @@ function drawLabels(run) {
     write("soft", "latency", 0, 0, "center");
     pen.restore();
     for (const decade of decades()) write("soft", duration(decade), right, yOf(run, decade), "right");
-    write("soft", "failed", 0, run.rows.failed + FAILED / 2);
+    write("soft", "failed", 0, run.rows.failed + FAILED / 2 + 4);
+    write("soft", "100%", right, run.rows.failed + 1, "right");
   }
   run.members.forEach((name, member) => write("ink", fitted(name, right), 0, laneTop(run, member) + BAND / 2));
 }
@@ -145,10 +146,32 @@ function drawBackground(run) {
   for (const at of ticks().all) box("grid", Math.round(x(at)), 0, 1, height);
   if (!hasCalls) return;
   for (const decade of decades()) box("line", view.left, Math.round(yOf(run, decade)), view.width, 0.6);
-  if (run.quiet !== null && x(run.lasted) - x(run.quiet) > 90) {
-    box("line", Math.round(x(run.quiet)), 0, 1, lanes);
-    write("soft", "recovery", Math.max(x(run.quiet), view.left) + 6, latency + 8);
-  }
+  if (run.quiet === null || Math.min(x(run.lasted), view.width) - x(run.quiet) < 70) return;
+  box("line", Math.round(x(run.quiet)), 0, 1, lanes);
+  write("soft", "recovery", Math.max(x(run.quiet), view.left) + 6, latency + 8);
+}
+
+// The figures leave out the first election, so its calls must not alarm the reader.
+function drawUncounted(run) {
+  if (run.measuredFrom <= view.from || !callsIn(run, 0, run.measuredFrom).some((call) => call.hasFailed)) return;
+  const { latency, failed } = run.rows, room = x(run.measuredFrom) - view.left - 4;
+  pen.globalAlpha = 0.7;
+  band("paper", 0, run.measuredFrom, latency, failed + FAILED - latency);
+  pen.globalAlpha = 1;
+  if (room < widthOf("counted")) return;
+  ["not", "counted"].forEach((word, n) => write("soft", word, view.left + 4, failed - 26 + 14 * n));
+}
+
+// Spans a time between the latencies and the failed calls.
+function drawBracket(run, name, [from, to], label) {
+  const middle = run.rows.failed - BRACKET / 2, [left, right] = [Math.max(x(from), view.left), Math.min(x(to), view.width)];
+  if (right - left < 2) return;
+  band(name, from, to, middle, 1);
+  for (const end of [x(from), x(to) - 1]) box(name, end, middle - 3, 1, 7);
+  const text = `${label} ${duration(to - from)}`, width = widthOf(text) + 10;
+  const start = right - left > width + 10 ? (left + right - width) / 2 : right + width < view.width ? right : left - width;
+  if (start > left && start < right) box("paper", start, middle - 7, width, 14);
+  write(name, text, start + 5, middle);
 }
 
 function drawFaults(run) {
@@ -173,13 +196,12 @@ function drawCalls(run) {
   drawDensity(run, isSparse ? calls.filter((call) => call.isGroup) : calls);
   if (!isSparse) return;
   // With few calls there is room to show how long each one lasts.
-  if (singles.length <= 150) {
-    pen.globalAlpha = 0.35;
-    for (const call of run.calls.filter((it) => !it.isGroup && isVisible(it))) {
-      band(inkOf(call), call.from, call.to, yOf(run, call.latency) - 0.5, 1);
-    }
-    pen.globalAlpha = 1;
+  const open = singles.length <= TAILS_MAX ? run.calls.filter((it) => !it.isGroup && isVisible(it)) : [];
+  pen.globalAlpha = 0.35;
+  for (const call of open.length <= TAILS_MAX ? open : singles) {
+    band(inkOf(call), call.from, call.to, yOf(run, call.latency) - 0.5, 1);
   }
+  pen.globalAlpha = 1;
   for (const call of singles) {
     if (call.hasFailed) cross("bad", x(call.from), yOf(run, call.latency), 2.5);
     else disc(inkOf(call), x(call.from), yOf(run, call.latency), singles.length > 1200 ? 1.4 : 2, 0.7);
@@ -236,7 +258,7 @@ function line(name, [fromX, fromY, toX, toY], width) {
 
 // The time of the bar of failed calls that has this moment. Groups of calls cannot be divided.
 function barAt(run, at) {
-  if (!run.groups.length) {
+  if (!run.isSummed) {
     const length = roundStep(pixels(8)), from = Math.floor(at / length) * length;
     return { from, to: from + length };
   }
@@ -253,6 +275,7 @@ const total = (calls) => calls.reduce((sum, call) => sum + call.count, 0);
 function drawFailures(run) {
   const bottom = run.rows.failed + FAILED;
   let hasAny = false;
+  box("line", view.left, run.rows.failed, view.width, 0.6);
   box("line", view.left, bottom, view.width, 1);
   for (let bar = barAt(run, view.from); bar.from < view.to; bar = barAt(run, bar.to + (bar.to - bar.from) / 2)) {
     const calls = callsOfBar(run, bar), failed = total(calls.filter((call) => call.hasFailed));
@@ -307,15 +330,16 @@ function drawMessage(run, message) {
 }
 
 function drawViolation(run) {
-  if (!run.finding) return;
-  const [from, to] = run.finding.time, numbered = run.marked.filter((call) => call.mark > 0);
-  if (from === to) return box("mark", Math.min(x(to), view.width - 2), 0, 2, run.rows.height);
-  if (!numbered.length) band("mark", from, to, run.rows.latency + LATENCY + 2, 3);
+  const numbered = run.marked.filter((call) => call.mark > 0), time = run.finding?.time;
+  const isGap = run.gap && String(time) === String(run.gap), isOutage = time && time[0] < time[1] && !numbered.length;
+  if (isOutage) drawBracket(run, "mark", time, isGap ? "no write acknowledged for" : "violated for");
+  else if (run.gap && run.gap[1] - run.gap[0] >= pixels(12)) drawBracket(run, "soft", run.gap, "longest gap");
+  if (time && time[0] === time[1] && !numbered.length) box("mark", x(time[1]) - 2, 0, 2, run.rows.height);
   for (const call of numbered) {
-    const [left, top] = [x(call.from), yOf(run, call.latency)];
-    // The numbers of calls that are close must not cover each other.
-    const labelX = left + (numbered.length > 1 && call.mark === 1 ? -14 : 14);
-    const labelY = top > run.rows.latency + 40 ? top - 26 : top + 26;
+    // Of two calls in the wrong order, the first matters by its end and the second by its start.
+    const isFirst = numbered.length > 1 && call.mark === 1;
+    const [left, top] = [x(isFirst ? call.to : call.from), yOf(run, call.latency)];
+    const [labelX, labelY] = [left + (isFirst ? -18 : 18), top > run.rows.latency + 40 ? top - 24 : top + 24];
     band("mark", call.from, call.to, top - 1, 2);
     line("mark", [left, top, labelX, labelY], 1.5);
     disc("mark", left, top, 4, 1);

@@ -26,7 +26,7 @@ function writeHeader() {
   $("scenario").textContent = facts.scenario;
   $("source").hidden = facts.scenario === null;
   $("marks").hidden = !runs.some((run) => run.finding);
-  $("down").textContent = roleName(runs[0], { role: "down" });
+  $("down").textContent = hasDates ? "down or not recorded" : "down or still starting";
   $("warnings-label").hidden = !runs.some((run) => run.events.some((event) => event.kind === "warning"));
 }
 
@@ -48,12 +48,13 @@ function writeRun(run) {
 function finding(run) {
   const { summary, story, detail, time: [from, to] } = run.finding;
   const numbered = run.marked.filter((call) => call.mark > 0).sort((one, other) => one.mark - other.mark);
-  const when = from === to ? `The check found this at ${clock(to)}.` : `See ${clock(from, 1)} to ${clock(to, 1)}.`;
+  const when = from === to && !story ? `The check found this at ${clock(to)}.` : story;
   const show = element("button", "", "Zoom in");
-  show.onclick = () => showAround(from, to, from === to ? 2000 : 20);
-  const calls = numbered.map((call) => element("li", "", callLines(run, call).join("; ")));
+  show.onclick = () => showAround(from, to, from === to ? 2000 : 10);
+  const calls = numbered.map((call) => callLines(run, call)).map(([request, response, time]) =>
+    element("li", "", element("code", "", request), ` → ${response} `, element("small", "", `(${time})`)));
   return element("div", "finding",
-    element("p", "", element("b", "", sentence(summary)), " ", story || when, show),
+    element("p", "", element("b", "", sentence(summary)), " ", ...withCode(when), show),
     ...calls.length ? [element("ol", "", ...calls)] : [],
     element("details", "", element("summary", "", "The check's own words"), element("pre", "", detail)));
 }
@@ -70,7 +71,7 @@ function writeKinds(onChange) {
 
 function writeHint() {
   const run = runs.find((it) => it.hasMessages), shown = run?.shownMessages.length;
-  const isSummed = runs.some((it) => callsIn(it, view.from, view.to).some((call) => call.isGroup));
+  const isSummed = runs.some((it) => it.isSummed);
   const isNear = view.to - view.from < lasted / 20;
   const more = hasDates ? "; use --from-time and --until-time for this part" : "";
   $("kinds").hidden = !run || !shown && view.kinds.every(Boolean) && !isNear;
@@ -148,8 +149,8 @@ function faultLines(run, row, at) {
 const timeLine = ({ from, to }) => `${clock(from)} to ${clock(to)} (${duration(to - from)})`;
 
 function callLines(run, call) {
-  const where = call.member === null ? "" : ` at ${run.members[call.member]}`;
-  return [call.request + where, call.response, `began at ${clock(call.from)} and took ${duration(call.latency)}`];
+  const where = call.member === null ? "" : ` to ${run.members[call.member]}`;
+  return [call.request, call.response, `sent${where} at ${clock(call.from)}, took ${duration(call.latency)}`];
 }
 
 function barLines(run, bar) {
@@ -163,6 +164,7 @@ function barLines(run, bar) {
     `${count(all - total(served))} of ${count(all)} calls failed`,
     ...median ? [`served: median ${about}${duration(median.latency)}, slowest ${duration(served.at(-1).latency)}`] : [],
     timeLine(bar),
+    ...bar.to <= run.measuredFrom ? ["The figures leave out these first calls."] : [],
   ];
 }
 

@@ -4,7 +4,8 @@
 // The page opens on the time of the faults. A long recovery would squeeze that, unless it is what has failed.
 const home = (() => {
   const end = (run) => Math.max(run.quiet ?? run.lasted, run.finding?.time[1] ?? 0);
-  return { from: 0, to: Math.min(lasted, Math.max(...runs.map(end)) * 1.01) };
+  const to = Math.max(...runs.map(end)) * 1.01;
+  return { from: 0, to: to > lasted * 0.85 ? lasted : to };
 })();
 
 function measure() {
@@ -12,7 +13,7 @@ function measure() {
   view.width = $("runs").clientWidth;
   beginCanvas($("axis"), 1);
   const names = runs.flatMap((run) => run.members).map(widthOf);
-  view.left = Math.round(Math.min(Math.max(68, ...names.map((width) => width + 14)), view.width / 5 + 20));
+  view.left = Math.round(Math.min(Math.max(78, ...names.map((width) => width + 14)), view.width / 5 + 20));
   runs.forEach((run) => layOut(run, home));
   render();
 }
