@@ -21,7 +21,7 @@
 //!
 //! Each member is the production server, and serves clients on port 2379. turmoil's `partition`, `hold`, `crash` and
 //! `bounce` act on it as on any host. Its disk outlives a crash, and loses what was not synced. A member that fails or
-//! panics ends the simulation with an error.
+//! panics fails the simulation.
 //!
 //! Build with `--cfg tokio_unstable`. Without it, turmoil neither seeds tokio nor notices the panic of a spawned task,
 //! and [`ClusterBuilder::add_to`] prints a warning. The feature `flags` adds etcd's flags, with the server's parser.

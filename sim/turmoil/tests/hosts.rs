@@ -256,11 +256,12 @@ fn a_leader_without_a_majority_is_not_ready() {
 }
 
 #[test]
+#[should_panic = "panicked"]
 fn a_panic_in_a_member_fails_the_simulation() {
     let mut network = turmoil::Builder::new();
     let mut it = Simulation::on(network.ephemeral_ports(50_000..=50_000), Cluster::builder(THREE));
-    let error = (0..1000).find_map(|_| it.sim.step().err()).expect("one port is too few");
-    assert!(error.to_string().contains("panicked"), "{error}");
+    // One port is too few. With `tokio_unstable` the step panics itself, and otherwise it returns an error.
+    it.wait(SECOND);
 }
 
 #[test]
