@@ -8,6 +8,7 @@ mod sample;
 use keel_sim::coverage::CoveragePoint;
 use keel_sim::explore::explore;
 use keel_sim::mutants::{FAST, Mutation, guards, why_harmless};
+use keel_sim::picture::ScenarioPage;
 use keel_sim::scenario::{Level, Platform, ScenarioFile};
 use keel_sim::{Scenario, turmoil_net};
 use libtest_mimic::{Arguments, Failed, Trial};
@@ -136,7 +137,14 @@ fn turmoil_trials() -> Vec<Trial> {
 
 fn passes_on_turmoil(scenario: &Scenario) -> Verdict {
     let failure = scenario.expect.failure(turmoil_net::run(scenario).err().as_ref());
-    failure.map_or(Ok(()), |why| Err(format!("{why}\n{scenario}").into()))
+    let Some(why) = failure else { return Ok(()) };
+    let (report, timeline) = turmoil_net::run_with_timeline(scenario);
+    let mut page = ScenarioPage::new("", scenario, true);
+    page.add_turmoil(&report, &timeline);
+    let file =
+        Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("turmoil-{:x}.html", report.trace));
+    fs::write(&file, page.html())?;
+    Err(format!("{why}\n{scenario}\nopen {} in a browser", file.display()).into())
 }
 
 fn scenarios(folder: &str) -> Vec<PathBuf> {
@@ -181,12 +189,14 @@ fn run(file: &ScenarioFile) -> Verdict {
 }
 
 fn outage_is_as_in_the_manual(path: &Path) -> Verdict {
-    let (file, manual) =
+    let (mut file, manual) =
         (ScenarioFile::read(path, None)?, include_str!("../../docs/reference/outages.md"));
     let source = file.scenario.why.iter().find_map(|line| line.strip_prefix("Source: "));
     assert!(manual.contains(name_of(path)) && manual.contains(source.ok_or("it has no source")?));
     assert!(!file.scenario.objectives.is_empty(), "it expects nothing");
     Scenario::parse_for(&file.scenario.to_string(), Platform::Real)?;
+    // A large store is slow in a debug build.
+    file.scenario.knobs.store_size = file.scenario.knobs.store_size.min(16 << 20);
     run(&file)
 }
 

@@ -7,12 +7,14 @@ mod calibrate;
 mod check;
 mod explore;
 mod mutants;
+mod pages;
 mod real;
 mod recordings;
 mod scenarios;
 
 use clap::{Parser, Subcommand};
 use explore::ExploreOptions;
+use keel_sim::scenario::{internal_reference, reference};
 use recordings::{ReplayOptions, TraceOptions, is_recording};
 use scenarios::Overrides;
 use std::path::PathBuf;
@@ -70,7 +72,7 @@ enum Command {
         overrides: Overrides,
     },
     /// Draw the run of a scenario, or the flight recordings of a cluster's members, as a web page with
-    /// members, terms, messages, faults and requests.
+    /// latency, failed calls, faults, roles and messages.
     Trace {
         /// Scenario file, or the recorder directory of each member.
         #[arg(required = true)]
@@ -102,8 +104,12 @@ enum Command {
         #[command(flatten)]
         overrides: Overrides,
     },
-    /// Print all actions, knobs and expectations that a scenario can have.
-    Reference,
+    /// Print the actions, knobs and expectations of scenarios.
+    Reference {
+        /// Print those for work on keel itself: the levels, the autopilot's actions, the simulator's knobs, aliases.
+        #[arg(long)]
+        internals: bool,
+    },
 }
 
 fn main() -> ExitCode {
@@ -145,11 +151,11 @@ fn execute_command(command: Command) -> Result<ExitCode, String> {
         }
         Command::Trace { what, shown, html, overrides } => match what.as_slice() {
             [scenario] if !is_recording(scenario) => {
-                if shown != TraceOptions::default() {
-                    return Err(String::from("--*-time and --show-values are only for recordings"));
+                if shown.has_window() {
+                    return Err(String::from("--*-time is only for recordings"));
                 }
-                let page = html.flatten().unwrap_or_else(|| scenario.with_extension("html"));
-                scenarios::trace(scenario, &overrides, &page)
+                let page = pages::file_for(scenario, html.flatten())?;
+                scenarios::trace(scenario, &overrides, shown.show_values, &page)
             }
             _ if overrides != Overrides::default() => {
                 Err(String::from("--level and --seed are only for scenarios"))
@@ -161,8 +167,8 @@ fn execute_command(command: Command) -> Result<ExitCode, String> {
         },
         Command::Mutants { only, seeds, fast } => mutants::hunt_all(&only, seeds, fast),
         Command::Shrink { scenario, overrides } => scenarios::shrink(&scenario, &overrides),
-        Command::Reference => {
-            out!("{}", keel_sim::scenario::reference());
+        Command::Reference { internals } => {
+            out!("{}", if internals { internal_reference() } else { reference() });
             Ok(true)
         }
     };

@@ -29,6 +29,11 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
+    /// The ids of leases up to this one are taken.
+    pub(crate) fn skip_leases(&self, last: i64) {
+        self.last_lease.set(last);
+    }
+
     /// A write that changed a key was acknowledged.
     pub(crate) fn on_acknowledged(&self, revision: i64, now: Instant) {
         let mut acknowledged = self.acknowledged.borrow_mut();
@@ -96,6 +101,7 @@ impl<T: Testbed> LoadClient<T> {
         let open = testbed.monitor().borrow_mut().begin_call(CallKind::of(&call), due);
         let operation =
             testbed.history().borrow_mut().begin(self.number, call.clone(), testbed.now());
+        testbed.monitor().borrow_mut().identify_call(&open, operation);
         let left = due.after(testbed.knobs().timeout).since(testbed.now());
         let deadline = tokio::time::Instant::now() + left;
         let mut attempt = Attempt { operation, call: &call, deadline, member: self.any_member() };

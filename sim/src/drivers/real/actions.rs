@@ -41,6 +41,7 @@ fn perform(cluster: &Rc<RealCluster>, action: &Action) -> io::Result<()> {
     let resolve = |target: Target| target.resolve(machines, leader, |at| cluster.runs(at));
     let resolved = ResolvedAction::new(action, resolve);
     cluster.log(&resolved.to_string());
+    cluster.record(|timeline, now| timeline.actions.push((now, resolved.clone())));
     let recorded = cluster.monitor.borrow_mut().on_action(cluster.now(), &resolved);
     let effect =
         if resolved.misses() { recorded } else { carry_out(cluster, &resolved, recorded)? };
@@ -71,6 +72,10 @@ fn carry_out(
             let can_start = these.clone().any(|at| member(at).can_start());
             these.try_for_each(|at| cluster.start(at)).map(|()| Effect::of_change(can_start))?
         }
+        Action::Restart(_) | Action::RestartWith(..) => {
+            these.clone().for_each(|at| member(at).restart(resolved.action.new_flags()));
+            Effect::of_change(these.any(|at| member(at).is_listed()))
+        }
         Action::Pause(..) => on_processes,
         Action::FailDisk(_) => {
             these.for_each(|at| member(at).set_disk_failed(true));
@@ -81,6 +86,9 @@ fn carry_out(
         }
         Action::Compact => {
             cluster.leader().map_or(Effect::Missed(NO_LEADER), |at| request(Cue::Compaction, at))
+        }
+        Action::Disarm => {
+            cluster.leader().map_or(Effect::Missed(NO_LEADER), |at| request(Cue::Disarming, at))
         }
         Action::Defragment(_) => {
             these
@@ -125,6 +133,7 @@ pub(super) async fn schedule_cpu(cluster: Rc<RealCluster>, at: usize) -> io::Res
             None => (false, Duration::MAX),
         };
         cluster.members[at].borrow_mut().set_stopped(is_stopped);
+        cluster.record_process(at);
         let _ = timeout(lasts, cluster.changed.notified()).await;
     }
 }

@@ -18,6 +18,11 @@ pub(super) async fn measure(
                 "Go's client gets all endpoints: run `one-endpoint` without --client",
             ));
         }
+        Some(_) if !cluster.knobs().keepalive.is_zero() => {
+            return Err(io::Error::other(
+                "Go's client has its default settings: run `keepalive` without --client",
+            ));
+        }
         Some(client) => client.start(cluster).await?,
         None => LoadRoutes { clients: Route::Relay, sessions: Route::Relay },
     };
@@ -25,6 +30,7 @@ pub(super) async fn measure(
     let load = start(cluster, routes);
     actions::play(Rc::clone(cluster)).await?;
     let stores = recovery::wait(cluster, &load).await;
+    let timeline = cluster.finish_timeline();
     let violation = check(cluster, &load, stores).err();
     cluster.log(&violation.as_ref().map_or(String::from("ok"), |it| format!("broken {it}")));
     Ok(RealReport {
@@ -34,6 +40,7 @@ pub(super) async fn measure(
         peak_memory: cluster.peak_memory.get(),
         peak_disk: cluster.peak_disk.get(),
         has_unseen_revisions: load.has_unseen_revisions(),
+        timeline,
     })
 }
 
@@ -60,7 +67,7 @@ fn check(
 ) -> Result<(), Violation> {
     cluster.violation.get().cloned().map_or(Ok(()), Err)?;
     let has_auto_compaction =
-        !cluster.knobs().retention.is_zero() || cluster.run.flags.set_auto_compaction();
+        cluster.run.scenario.has_auto_compaction() || cluster.run.flags.set_auto_compaction();
     load.check(cluster.history.take(), stores, has_auto_compaction)?;
     cluster.monitor.borrow().check()
 }

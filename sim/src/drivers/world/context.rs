@@ -167,6 +167,8 @@ impl RunContext {
         if let Some((of, _)) = view.alarms.iter().find(|(_, kind)| *kind == AlarmKind::Corrupt) {
             return Err(Violation::new("equal", format!("{by} has a corruption alarm for {of}")));
         }
+        let initial = self.committed_history.borrow().initial_revision();
+        let before = before.max(initial.min(view.kv.revision()));
         let from = (before + 1).max(view.kv.compacted() + 1);
         let events = view.kv.history(from).map_err(|why| {
             Violation::new("durable", format!("{by} has no history from {from} on: {why:?}"))
@@ -186,7 +188,7 @@ impl RunContext {
     /// Adds lines of a server's log to the timeline, if one is recorded.
     pub(super) fn film_log(&self, member: usize, text: &str) {
         if self.has_timeline() {
-            let lines = text.lines().map(|line| (member, line.to_owned()));
+            let lines = text.lines().map(|line| (self.now.get(), member, line.to_owned()));
             self.recorded_timeline.borrow_mut().log_lines.extend(lines);
         }
     }
@@ -234,6 +236,9 @@ impl RunContext {
     pub(super) fn film(&self) -> Timeline {
         let mut film = self.recorded_timeline.take();
         film.operations = self.history.take().0;
+        if self.has_timeline() {
+            self.monitor.borrow().add_to(&mut film, self.now.get());
+        }
         film
     }
 

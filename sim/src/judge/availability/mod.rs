@@ -17,8 +17,8 @@ mod sick_member;
 
 use crate::language::{Action, Knobs, Level, Objective, Scenario};
 use crate::machine::faults::{Faults, ResolvedAction};
-use crate::run::Violation;
 use crate::run::history::Call;
+use crate::run::{Violation, is_served};
 use effects::{Cue, Effect, Effects};
 use keel_core::Instant;
 use std::collections::BTreeSet;
@@ -55,6 +55,8 @@ impl CallKind {
 #[derive(Clone, Copy, Debug)]
 struct CallRecord {
     kind: CallKind,
+    /// Its number in the history, if that has it.
+    operation: Option<usize>,
     /// The member to which the client sent it last, if that is known.
     member: Option<usize>,
     /// When it was due.
@@ -68,18 +70,8 @@ struct CallRecord {
 pub(crate) struct OpenCall(Option<usize>);
 
 impl CallRecord {
-    /// An error about the request itself, such as "lease not found", is an answer, too.
     fn is_served(&self) -> bool {
-        use Code::{FailedPrecondition, InvalidArgument, NotFound, OutOfRange, PermissionDenied};
-        matches!(
-            self.code,
-            Code::Ok
-                | NotFound
-                | OutOfRange
-                | FailedPrecondition
-                | InvalidArgument
-                | PermissionDenied
-        )
+        is_served(self.code)
     }
 }
 
@@ -116,7 +108,7 @@ impl Monitor {
         let machines = scenario.knobs.machines();
         let faults = if bootstraps { Faults::all_down(machines) } else { Faults::none(machines) };
         Monitor {
-            knobs: scenario.knobs.clone(),
+            knobs: scenario.judged_knobs(),
             objectives: scenario.objectives.clone(),
             phases: vec![FaultPhase {
                 from: Instant(0),
@@ -141,6 +133,17 @@ impl Monitor {
     /// Adds an action to the record of faults. Returns its effect, if that record is all that it changes.
     pub(crate) fn on_action(&mut self, now: Instant, action: &ResolvedAction) -> Effect {
         self.effects.begin_action();
+        if let Action::Restart(these) | Action::RestartWith(these, _) = action.action {
+            // The faults end up as they were, but the cluster needs its time to recover.
+            self.record_faults(
+                now,
+                &ResolvedAction { action: Action::Stop(these), ..action.clone() },
+            );
+        }
+        self.record_faults(now, action)
+    }
+
+    fn record_faults(&mut self, now: Instant, action: &ResolvedAction) -> Effect {
         let former = self.faults.clone();
         let is_described = self.faults.apply(now, action);
         let before = self.phases.last().and_then(|phase| phase.faults.as_ref());
@@ -186,9 +189,23 @@ impl Monitor {
             return OpenCall(None);
         }
         let (ended, code) = (due.after(self.knobs.timeout), Code::DeadlineExceeded);
-        self.calls.push(CallRecord { kind, member: None, begun: due, ended, code });
+        self.calls.push(CallRecord {
+            kind,
+            operation: None,
+            member: None,
+            begun: due,
+            ended,
+            code,
+        });
         self.open_calls += 1;
         OpenCall(Some(self.calls.len() - 1))
+    }
+
+    /// Tells which operation of the history a call is.
+    pub(crate) fn identify_call(&mut self, call: &OpenCall, operation: usize) {
+        if let OpenCall(Some(number)) = call {
+            self.calls[*number].operation = Some(operation);
+        }
     }
 
     /// Ends a call that was last sent to `member`, with `DeadlineExceeded` if the client has given up.
