@@ -167,7 +167,7 @@ actions! {
     /// Set the date ahead.
     SetDateAhead(these: Target, time: Duration) = "set-date-ahead _ _" | "set-ahead _ _", on WORLD;
     /// Ask the leader to hand over to this member.
-    MoveLeader(to: Target) = "move-leader _" | "transfer _", on CORE | WORLD | REAL;
+    MoveLeader(to: Target) = "move-leader _" | "transfer _", on CORE | WORLD | PRIMITIVE | REAL;
     /// Compact at the newest revision.
     Compact = "compact", on CORE | WORLD | REAL;
     /// Defragment these members.
@@ -177,9 +177,9 @@ actions! {
     /// Add this spare member as a learner, and start it.
     AddLearner(this: Target) = "add-learner _" | "teach _", on CORE | WORLD | REAL;
     /// Promote this learner.
-    Promote(this: Target) = "promote _", on CORE | WORLD | REAL;
+    Promote(this: Target) = "promote _", on CORE | WORLD | PRIMITIVE | REAL;
     /// Remove this member.
-    Remove(this: Target) = "remove _", on CORE | WORLD | REAL;
+    Remove(this: Target) = "remove _", on CORE | WORLD | PRIMITIVE | REAL;
     /// Enable authentication, and give clients these permissions.
     Permit(rights: Rights) = "permit _", on CORE;
     /// Give the user of the `naive` clients the same password again, and revoke and grant its role. A scenario
@@ -192,8 +192,8 @@ actions! {
     /// Go back to the size before the last `resize` or `roll-back`, as Helm does: the machines beyond it
     /// stop at once, whatever the quorum needs.
     RollBack = "roll-back", on AUTOPILOT;
-    /// Save the cluster's newest state, for `restore-snapshot`.
-    SaveSnapshot = "save-snapshot", on AUTOPILOT;
+    /// Save the cluster's newest state, for `restore-snapshot` or `restore-disk`.
+    SaveSnapshot = "save-snapshot", on AUTOPILOT | PRIMITIVE;
     /// If there is a snapshot, wipe all disks, and name it as the source to restore in all later starts.
     RestoreSnapshot = "restore-snapshot", on AUTOPILOT;
     /// Recover the cluster from the best survivor, if a status endpoint names one.
@@ -253,6 +253,23 @@ actions! {
     MakeNeighbour(these: Target) = "make-neighbour _", on PRIMITIVE;
     /// Give these machines to another deployment, which has no name.
     MakeUnnamedNeighbour(these: Target) = "make-unnamed-neighbour _", on PRIMITIVE;
+    /// Cut the power for good: the machine and its disk are gone.
+    Destroy(these: Target) = "destroy _", on PRIMITIVE;
+    /// Kill the processes of two machines, and exchange their disks.
+    SwapDisks(this: Target, that: Target) = "swap-disks _ and _", on PRIMITIVE;
+    /// Give these machines etcd's flags, without the autopilot and `--self-repair`, and restart those that run.
+    UsePlainFlags(these: Target) = "use-plain-flags _", on PRIMITIVE;
+    /// Do `use-plain-flags`, and start the process once with `--force-new-cluster`.
+    ForceNewCluster(these: Target) = "force-new-cluster _", on PRIMITIVE;
+    /// Kill the process, and restore the last `save-snapshot` on its disk, as `etcdutl` does with these hosts in
+    /// `--initial-cluster`. Each snapshot has a token of its own.
+    RestoreDisk(these: Target, members: Hosts) = "restore-disk _ with _", on PRIMITIVE;
+    /// Run `member add` with this machine's URL, and start nothing.
+    MemberAdd(this: Target) = "member-add _", on PRIMITIVE;
+    /// Run `member add --learner` with this machine's URL, and start nothing.
+    MemberAddLearner(this: Target) = "member-add-learner _", on PRIMITIVE;
+    /// Run `member update`, so that the member at the first machine's URL gets that of the second.
+    MemberUpdate(this: Target, to: Target) = "member-update _ to _", on PRIMITIVE;
     /// Do the first thing that a status advises, and that applies.
     FollowAdvice = "follow-advice", on PRIMITIVE;
 }
@@ -317,8 +334,12 @@ impl Action {
             | A::ReuseAddress(one)
             | A::RedirectDns(_, one)
             | A::NameHost(_, one)
+            | A::MemberAdd(one)
+            | A::MemberAddLearner(one)
             | A::CloneDisk(one, _) => is_set(one),
-            A::SwapAddresses(one, other) => is_set(one) || is_set(other),
+            A::SwapAddresses(one, other)
+            | A::SwapDisks(one, other)
+            | A::MemberUpdate(one, other) => is_set(one) || is_set(other),
             _ => false,
         }
     }

@@ -249,7 +249,9 @@ impl Scenario {
             ));
         }
         match action {
-            Action::SetPeers(_, peers) if peers.iter().any(|host| host >= machines) => {
+            Action::SetPeers(_, peers) | Action::RestoreDisk(_, peers)
+                if peers.iter().any(|host| host >= machines) =>
+            {
                 Err(format!("`members` and `spare` give only {machines} machines"))
             }
             Action::Resize(members) if *members > machines as u64 => {

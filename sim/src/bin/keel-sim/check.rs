@@ -1,6 +1,6 @@
 //! `keel-sim check`: every sequence of an operator's primitive steps.
 
-use keel_sim::world::site::{Search, SearchTotals};
+use keel_sim::world::site::{FirstCluster, Opening, Search, SearchTotals};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::{fs, thread};
@@ -13,6 +13,9 @@ pub(crate) struct CheckOptions {
     /// Begin with empty members instead of a serving cluster.
     #[arg(long)]
     empty: bool,
+    /// Take the steps of etcd's manual instead of those on machines, and begin with this cluster.
+    #[arg(long, value_name = "CLUSTER", conflicts_with = "empty")]
+    manual: Option<FirstCluster>,
     /// Give the deployment no --autopilot-name.
     #[arg(long)]
     unnamed: bool,
@@ -25,7 +28,9 @@ pub(crate) fn check_all(options: &CheckOptions) -> Result<bool, String> {
     fs::create_dir_all(&options.save)
         .map_err(|error| format!("cannot create {}: {error}", options.save.display()))?;
     let jobs = thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let (mut search, mut failed) = (Search::new(!options.empty, !options.unnamed, jobs), 0);
+    let on_machines = if options.empty { Opening::Empty } else { Opening::Serving };
+    let opening = options.manual.map_or(on_machines, Opening::Manual);
+    let (mut search, mut failed) = (Search::new(opening, !options.unnamed, jobs), 0);
     for depth in 1..=options.depth {
         while search.depth() < depth {
             // SAFETY: `main` has started no thread before this command, and each call ends its own.

@@ -1,4 +1,4 @@
-//! The commands that the autopilot asks of an operator.
+//! The commands with which an operator changes the membership, or answers the autopilot.
 
 use super::World;
 use super::net::{PEERS, WorldNet};
@@ -9,10 +9,55 @@ use keel_core::NodeId;
 use keel_runtime_tokio::net::Net;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::cluster_client::ClusterClient;
+use pb::maintenance_client::MaintenanceClient;
+use std::cell::Cell;
 use std::io;
+use std::rc::Rc;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tonic::Status;
+
+/// How often an operator tries a command, a second apart. A leader refuses changes while its links are new.
+const ATTEMPTS: u32 = 7;
+
+/// A command of `etcdctl member`, or `move-leader`. Strings are peer URLs.
+#[derive(Clone, Debug)]
+pub(super) enum MemberCommand {
+    Add(String),
+    AddLearner(String),
+    Promote(NodeId),
+    Remove(NodeId),
+    Update(NodeId, String),
+    MoveLeader(NodeId),
+}
+
+/// Whether a command has worked, once that is known.
+pub(super) type Answer = Rc<Cell<Option<bool>>>;
 
 impl World {
+    /// Sends a command to a machine, and repeats it while the cluster calls itself unhealthy.
+    pub(super) fn send_command(&self, at: usize, command: MemberCommand) -> Answer {
+        let (net, answer) = (WorldNet::of_clients(&self.context), Answer::default());
+        let result = Rc::clone(&answer);
+        self.scheduler.spawn_client(async move {
+            let attempt = async || {
+                let sent = tokio::time::timeout(net.context.knobs.timeout, command.send(&net, at));
+                sent.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
+            };
+            let mut outcome = attempt().await;
+            for _ in 1..ATTEMPTS {
+                if outcome.as_ref().is_err_and(|it| it.message().contains("unhealthy cluster")) {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    outcome = attempt().await;
+                }
+            }
+            let told = outcome.as_ref().map_or_else(Status::message, |()| "done");
+            net.context.log_event(&format!("{} answers the command: {told}", name(at)));
+            result.set(Some(outcome.is_ok()));
+        });
+        answer
+    }
+
     /// Sends the request of `etcdctl member update` to a machine.
     pub(super) fn send_update(&self, at: usize, id: NodeId, url: String) {
         let net = WorldNet::of_clients(&self.context);
@@ -44,6 +89,35 @@ impl World {
                 Err(_) => {}
             }
         });
+    }
+}
+
+impl MemberCommand {
+    async fn send(&self, net: &WorldNet, at: usize) -> Result<(), Status> {
+        let connection = Connection::open(net, at).await;
+        let connection = connection.map_err(|_| Status::unavailable("no connection"))?;
+        let mut cluster = ClusterClient::with_origin(connection.clone(), origin());
+        let is_learner = matches!(self, MemberCommand::AddLearner(_));
+        match self.clone() {
+            MemberCommand::Add(url) | MemberCommand::AddLearner(url) => {
+                let request = pb::MemberAddRequest { peer_ur_ls: vec![url], is_learner };
+                cluster.member_add(request).await.map(drop)
+            }
+            MemberCommand::Promote(NodeId(id)) => {
+                cluster.member_promote(pb::MemberPromoteRequest { id }).await.map(drop)
+            }
+            MemberCommand::Remove(NodeId(id)) => {
+                cluster.member_remove(pb::MemberRemoveRequest { id }).await.map(drop)
+            }
+            MemberCommand::Update(NodeId(id), url) => {
+                let request = pb::MemberUpdateRequest { id, peer_ur_ls: vec![url] };
+                cluster.member_update(request).await.map(drop)
+            }
+            MemberCommand::MoveLeader(NodeId(target_id)) => {
+                let mut maintenance = MaintenanceClient::with_origin(connection, origin());
+                maintenance.move_leader(pb::MoveLeaderRequest { target_id }).await.map(drop)
+            }
+        }
     }
 }
 

@@ -1,14 +1,16 @@
 //! Carries out the operator's actions.
 
 use super::Site;
-use super::layout::{HostSetup, Tenant};
+use super::layout::{Flags, HostSetup, Tenant};
 use super::records::VolumeRecord;
 use crate::drivers::world::net::{PEERS, WorldNet};
 use crate::judge::availability::effects::{Effect, NO_COPY};
-use crate::language::Action;
+use crate::judge::invariants::autopilot::machine_at;
+use crate::language::{Action, Hosts};
 use crate::machine::device::Device;
 use crate::machine::faults::ResolvedAction;
 use crate::machine::member::{CLUSTER, id, name, url};
+use crate::run::Violation;
 use keel_core::autopilot::Deployment;
 use keel_core::members::{Cluster, Member};
 use keel_server::Config;
@@ -17,9 +19,16 @@ use std::rc::Rc;
 
 impl Site<'_> {
     /// Carries out a line of the scenario, and records what has come of it.
-    pub(super) fn run_action(&mut self, action: &Action) {
-        let (line, effect) = self.perform(action);
+    pub(super) fn run_action(&mut self, action: &Action) -> Result<(), Violation> {
+        let (line, mut effect) = self.perform(action);
+        if let Some(this) = line.this().filter(|_| is_command(action)) {
+            effect = match self.send_command(action, (this, line.those.first().copied())) {
+                Ok(answer) => self.await_answer(&answer)?,
+                Err(missed) => missed,
+            };
+        }
         self.world.record_effect(&line, effect);
+        Ok(())
     }
 
     /// Takes a step of the operator's own. It is in no file, so it is not reported if it is needless.
@@ -37,6 +46,7 @@ impl Site<'_> {
         self.layout.apply(&resolved);
         match action {
             Action::Heal => self.heal(),
+            Action::SaveSnapshot => return (line, self.save_snapshot()),
             Action::FollowAdvice => {
                 return (line, Effect::done_or(self.follow_advice(true), "no advice applies"));
             }
@@ -58,6 +68,12 @@ impl Site<'_> {
             Action::Kill(_) | Action::PowerOff(_) => self.world.effect_on_processes(these),
             Action::RevertDisk(_) => Effect::done_or(setups.any(|it| it.has_saved_disk), NO_COPY),
             Action::Heal => Effect::of_change(self.layout.is_rewired),
+            Action::RestoreDisk(_, hosts) if !these.iter().all(|at| self.is_among(*at, *hosts)) => {
+                Effect::Missed("the hosts do not include each of these machines")
+            }
+            Action::RestoreDisk(..) => {
+                Effect::done_or(self.records.snapshot.is_some(), "there is no snapshot")
+            }
             _ => Effect::Done,
         }
     }
@@ -66,9 +82,17 @@ impl Site<'_> {
         let machine = self.machine(at);
         match action {
             Action::Start(_) if !machine.should_run.get() => self.boot(at),
-            Action::SetPeers(..) | Action::ToggleAutopilot(_) if self.layout.machines[at].is_on => {
+            Action::SetPeers(..) | Action::ToggleAutopilot(_) | Action::UsePlainFlags(_)
+                if self.layout.machines[at].is_on =>
+            {
                 self.boot(at)
             }
+            Action::ForceNewCluster(_) => self.boot_once_with(at, Some(OnceFlag::ForceNewCluster)),
+            Action::Destroy(_) => {
+                self.world.end_process(&machine, true);
+                self.replace_disk(at, Default::default());
+            }
+            Action::RestoreDisk(_, members) => self.restore_disk(at, *members),
             Action::Kill(_) => self.world.end_process(&machine, false),
             Action::PowerOff(_) => self.world.end_process(&machine, true),
             Action::WipeDisk(_) => self.replace_disk(at, Default::default()),
@@ -82,6 +106,14 @@ impl Site<'_> {
         let context = Rc::clone(&self.world.context);
         match action {
             Action::CloneDisk(..) => self.replace_disk(that, self.copy_of_disk(this)),
+            Action::SwapDisks(..) => {
+                let [one, other] = [this, that].map(|at| DiskCopy {
+                    record: self.records.volumes[at],
+                    ..self.copy_of_disk(at)
+                });
+                self.replace_disk(this, other);
+                self.replace_disk(that, one);
+            }
             Action::RedirectDns(..) => self.point_name(this, that),
             Action::SwapAddresses(..) => {
                 context.addresses.borrow_mut().swap(this, that);
@@ -112,7 +144,7 @@ impl Site<'_> {
         }
     }
 
-    fn replace_disk(&mut self, at: usize, copy: DiskCopy) {
+    pub(super) fn replace_disk(&mut self, at: usize, copy: DiskCopy) {
         let machine = self.machine(at);
         self.world.end_process(&machine, false);
         machine.device.replace(copy.device);
@@ -143,25 +175,65 @@ impl Site<'_> {
     /// Starts a process, in place of one that runs.
     pub(super) fn boot(&mut self, at: usize) {
         // As the manual says, a cluster of one has the opt-in only at its first start.
-        self.boot_with_opt_in(at, self.machine(at).boots.get() == 0);
+        let is_first = self.machine(at).boots.get() == 0;
+        self.boot_once_with(at, is_first.then_some(OnceFlag::FoundAlone));
     }
 
-    pub(super) fn boot_with_opt_in(&mut self, at: usize, may_found_alone: bool) {
+    pub(super) fn boot_once_with(&mut self, at: usize, flag: Option<OnceFlag>) {
         let (machine, context, setup) =
             (self.machine(at), Rc::clone(&self.world.context), self.layout.machines[at]);
         self.world.end_process(&machine, false);
         let mut autopilot =
             AutopilotConfig::new(setup.peers.iter().map(|host| url(host, PEERS)).collect());
-        autopilot.may_found_alone = may_found_alone;
+        autopilot.may_found_alone = flag == Some(OnceFlag::FoundAlone);
         if let Some(name) = self.deployment_name(setup.tenant) {
             autopilot.deployment = Deployment::named(name);
         }
-        machine.autopilot.replace(setup.has_autopilot.then_some(autopilot));
+        if setup.has_autopilot() {
+            self.records.may_vote.extend(autopilot.peers.iter().cloned());
+        }
+        machine.autopilot.replace(setup.has_autopilot().then_some(autopilot));
+        self.records.forcing.remove(&at);
+        self.records.forcing.extend((flag == Some(OnceFlag::ForceNewCluster)).then_some(at));
         machine.should_run.set(true);
         self.records.booted[at] = self.now();
         context.network.borrow_mut().links_mut().powered_off.remove(&at);
-        let (config, net) = (config(setup, machine.config(&context)), WorldNet::new(&context, at));
+        let (config, net) =
+            (self.config(at, machine.config(&context)), WorldNet::new(&context, at));
         self.world.scheduler.spawn(at, machine.run_server(context, config, net));
+    }
+
+    /// Without the autopilot, the list of peers is `--initial-cluster`, unless `member add` has printed one.
+    fn config(&self, at: usize, usual: Config) -> Config {
+        let HostSetup { host, peers, flags, .. } = self.layout.machines[at];
+        let printed = self.added_id(at).and(self.records.wanted()).map(|it| {
+            Hosts::of(it.newest.cluster.members.values().map(|it| machine_at(&it.peer_urls[0])))
+        });
+        let member = |at| {
+            (
+                id(at),
+                Member { name: name(at), peer_urls: vec![url(at, PEERS)], ..Member::default() },
+            )
+        };
+        let members = printed.unwrap_or(peers).iter().chain([host]).map(member).collect();
+        let is_first = flags == Flags::Plain && self.machine(at).boots.get() == 0;
+        Config {
+            node: keel_core::Config {
+                id: id(host),
+                name: name(host),
+                client_urls: vec![url(host, 2379)],
+                ..usual.node
+            },
+            advertise_peer_urls: vec![url(host, PEERS)],
+            cluster: Cluster { id: CLUSTER, members, ..Cluster::default() },
+            initial: match self.records.forcing.contains(&at) {
+                true => InitialMembership::Alone,
+                false if is_first => usual.initial,
+                false => InitialMembership::Existing,
+            },
+            self_repair: usual.self_repair && flags != Flags::Plain,
+            ..usual
+        }
     }
 
     pub(super) fn deployment_name(&self, tenant: Tenant) -> Option<&'static str> {
@@ -173,6 +245,13 @@ impl Site<'_> {
     }
 }
 
+/// A flag that the operator takes away again after one start.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnceFlag {
+    FoundAlone,
+    ForceNewCluster,
+}
+
 /// A volume that is in no machine. By default it is empty.
 #[derive(Clone, Default)]
 pub(super) struct DiskCopy {
@@ -181,22 +260,16 @@ pub(super) struct DiskCopy {
     pub(super) record: VolumeRecord,
 }
 
-/// Without the autopilot, the list of peers is `--initial-cluster`.
-fn config(HostSetup { host, peers, .. }: HostSetup, usual: Config) -> Config {
-    let member = |at| {
-        (id(at), Member { name: name(at), peer_urls: vec![url(at, PEERS)], ..Member::default() })
-    };
-    let members = peers.iter().chain([host]).map(member).collect();
-    Config {
-        node: keel_core::Config {
-            id: id(host),
-            name: name(host),
-            client_urls: vec![url(host, 2379)],
-            ..usual.node
-        },
-        advertise_peer_urls: vec![url(host, PEERS)],
-        cluster: Cluster { id: CLUSTER, members, ..Cluster::default() },
-        initial: InitialMembership::Existing,
-        ..usual
-    }
+/// Whether an action is a request to the cluster, and changes no machine.
+fn is_command(action: &Action) -> bool {
+    use Action::{MemberAdd, MemberAddLearner, MemberUpdate, MoveLeader, Promote, Remove};
+    matches!(
+        action,
+        MemberAdd(_)
+            | MemberAddLearner(_)
+            | MemberUpdate(..)
+            | Promote(_)
+            | Remove(_)
+            | MoveLeader(_)
+    )
 }

@@ -1,8 +1,10 @@
 //! The operator does only what a status says in words, and knows the truth about each "if" in it.
 
 use super::Site;
+use super::actions::OnceFlag;
 use super::layout::Tenant;
 use super::steps::machine;
+use crate::drivers::world::commands::MemberCommand;
 use crate::drivers::world::net::PEERS;
 use crate::judge::invariants::autopilot::machine_at;
 use crate::language::{Action, Hosts};
@@ -17,8 +19,12 @@ enum Remedy {
     EmptyStray,
     Update,
     Confirm,
+    Add,
+    Promote,
     StartOthers,
     AlignFlags,
+    Remove,
+    Adopt,
     Recover,
     OptIn,
     EmptyNamed,
@@ -29,12 +35,14 @@ enum Remedy {
 }
 
 /// The words for each, in the order in which they are tried.
-const REMEDIES: [(Remedy, &[&str]); 14] = [
+const REMEDIES: [(Remedy, &[&str]); 18] = [
     (Remedy::StopTwin, &["stop the unwanted machine"]),
     (Remedy::EmptyCopy, &["if it is a copy, empty", "if they are copies"]),
     (Remedy::EmptyStray, &["start them on empty data directories"]),
     (Remedy::Update, &["etcdctl member update"]),
     (Remedy::Confirm, &["recover --moved"]),
+    (Remedy::Add, &["member add"]),
+    (Remedy::Promote, &["member promote"]),
     (
         Remedy::StartOthers,
         &[
@@ -46,6 +54,8 @@ const REMEDIES: [(Remedy, &[&str]); 14] = [
         ],
     ),
     (Remedy::AlignFlags, &["--autopilot-peers", "all members' flags"]),
+    (Remedy::Remove, &["member remove"]),
+    (Remedy::Adopt, &["runs without the autopilot", "with the autopilot"]),
     (Remedy::Recover, &["autopilot recover`", "recover --lost"]),
     (Remedy::OptIn, &["--autopilot-found-alone"]),
     (Remedy::EmptyNamed, &["without its data directory", "copy of another one: empty it"]),
@@ -61,6 +71,7 @@ impl Site<'_> {
     ///
     /// Returns whether any advice has applied.
     pub(super) fn follow_advice(&mut self, may_start: bool) -> bool {
+        self.choose_cluster();
         let mut has_followed = false;
         for is_ours in [true, false] {
             let machines = self.layout.select(|it| it.is_ours() == is_ours);
@@ -87,10 +98,21 @@ impl Site<'_> {
         has_followed
     }
 
+    /// If no machine has files of the wanted cluster, the operator makes do with the one of which most are left.
+    pub(super) fn choose_cluster(&mut self) {
+        let (ours, records) = (self.layout.ours(), &mut self.records);
+        let held = Vec::from_iter(ours.iter().filter_map(|at| records.history_on(*at)));
+        if records.wanted.is_some_and(|wanted| !held.contains(&wanted)) {
+            let count = |key: &&u64| held.iter().filter(|it| it == key).count();
+            records.wanted = held.iter().max_by_key(count).copied().or(records.wanted);
+        }
+    }
+
     /// `None` if the remedy does not apply.
     fn try_remedy(&mut self, remedy: Remedy, at: usize, details: &DetailedPage) -> Option<()> {
         let ours = self.layout.ours();
         let waits = self.status(at).is_none();
+        let is_forsaken = self.records.wanted().is_some_and(|it| it.is_forsaken);
         match remedy {
             Remedy::StopTwin => self.stop_twin(),
             Remedy::EmptyCopy if self.has_last_data(at) => None,
@@ -104,11 +126,15 @@ impl Site<'_> {
             }),
             Remedy::Update => self.update(),
             Remedy::Confirm => self.confirm(at, details),
+            Remedy::Add => self.add(details),
+            Remedy::Promote => self.promote(),
+            Remedy::Remove => self.remove(),
+            Remedy::Adopt => self.adopt(),
             Remedy::StartOthers => self.start_others(),
             Remedy::AlignFlags => self.align_flags(),
-            Remedy::Recover if self.records.has_majority(&ours) => None,
+            Remedy::Recover if self.has_majority(&ours) && !is_forsaken => None,
             Remedy::Recover => self.recover(details).map(|()| self.records.is_given_up = true),
-            Remedy::OptIn => waits.then(|| self.boot_with_opt_in(at, true)),
+            Remedy::OptIn => waits.then(|| self.boot_once_with(at, Some(OnceFlag::FoundAlone))),
             Remedy::EmptyNamed => self.empty(|site, it| {
                 details.page.activity.contains(&site.url_of(it))
                     && site.records.volumes[it].member.is_none()
@@ -207,10 +233,14 @@ impl Site<'_> {
                 && self.records.volumes[other].id() == volume.id()
         };
         let has_twin = self.layout.select(|it| it.is_ours() && it.is_on).into_iter().any(is_twin);
-        let is_place_taken = self
-            .records
-            .wanted()
-            .is_some_and(|it| it.newest.cluster.members.values().any(is_listed_here));
+        // Members may have exchanged their places.
+        let is_elsewhere = |id| {
+            let holds =
+                |it: usize| self.records.is_intact(it) && self.records.volumes[it].id() == Some(id);
+            let holders = Vec::from_iter(self.layout.ours().into_iter().filter(|it| holds(*it)));
+            matches!(holders[..], [it] if self.entry_at(it).is_some_and(|(other, _)| other != id))
+        };
+        let is_place_taken = self.entry_at(at).is_some_and(|(id, _)| !is_elsewhere(id));
         volume.member.is_some()
             && !self.records.listed(volume).is_some_and(is_listed_here)
             && (!self.records.is_intact(at) || has_twin || is_place_taken)
@@ -233,6 +263,51 @@ impl Site<'_> {
                 && !self.is_needless_copy(*at)
         })?;
         self.world.send_update(leader, self.records.volumes[moved].id()?, self.url_of(moved));
+        Some(())
+    }
+
+    /// Adds a wanted host that waits beside members without the autopilot.
+    fn add(&mut self, DetailedPage { page, .. }: &DetailedPage) -> Option<()> {
+        let plain = self.layout.select(|it| it.is_ours() && !it.has_autopilot());
+        let leader =
+            self.leader().filter(|_| plain.iter().any(|at| self.records.is_intact(*at)))?;
+        let peers = self.wanted_peers();
+        let wanted = self.layout.select(|it| it.is_ours() && it.is_on && peers.contains(it.host));
+        let is_new =
+            |at: &usize| self.entry_at(*at).is_none() && self.records.volumes[*at].member.is_none();
+        let url = self.url_of(wanted.into_iter().find(is_new)?);
+        let as_learner = page.activity.contains("--learner");
+        self.order(
+            leader,
+            if as_learner { MemberCommand::AddLearner(url) } else { MemberCommand::Add(url) },
+        );
+        Some(())
+    }
+
+    /// Promotes a learner that runs on a wanted host.
+    fn promote(&mut self) -> Option<()> {
+        let (leader, peers) = (self.leader()?, self.wanted_peers());
+        let wanted = self.layout.select(|it| it.is_ours() && peers.contains(it.host));
+        let (id, _) = wanted.into_iter().find_map(|at| {
+            let running = self.status(at)?.id;
+            self.entry_at(at).filter(|(id, it)| *id == running && it.learner)
+        })?;
+        self.order(leader, MemberCommand::Promote(id));
+        Some(())
+    }
+
+    /// Removes a member at an unwanted URL, if its host is gone or has no autopilot.
+    fn remove(&mut self) -> Option<()> {
+        let (leader, peers) = (self.leader()?, self.wanted_peers());
+        let is_unwanted = |at: &usize| {
+            let setup = self.layout.machines[*at];
+            !peers.contains(setup.host)
+                && self.is_sole_bearer(*at)
+                && (!setup.is_deployed || !setup.has_autopilot())
+        };
+        let mut unwanted = (0..self.layout.machines.len()).filter(is_unwanted);
+        let (id, _) = unwanted.find_map(|at| self.entry_at(at))?;
+        self.order(leader, MemberCommand::Remove(id));
         Some(())
     }
 
@@ -272,6 +347,11 @@ impl Site<'_> {
         self.carry_out_all(off.map(Action::Start).chain(new).collect())
     }
 
+    fn adopt(&mut self) -> Option<()> {
+        let plain = self.layout.select(|it| it.is_ours() && !it.has_autopilot());
+        self.carry_out_all(plain.into_iter().map(machine).map(Action::ToggleAutopilot).collect())
+    }
+
     fn align_flags(&mut self) -> Option<()> {
         let peers = self.wanted_peers();
         let differing = self.layout.select(|it| it.is_ours() && it.peers != peers);
@@ -281,9 +361,9 @@ impl Site<'_> {
     }
 
     /// The intended list, unless it has a name that no machine has any more.
-    fn wanted_peers(&self) -> Hosts {
+    pub(super) fn wanted_peers(&self) -> Hosts {
         let (intended, machines) = (self.layout.intended, &self.layout.machines);
-        match intended.iter().all(|host| machines[host].host == host) {
+        match intended.iter().all(|host| machines[host].host == host && !machines[host].is_dead) {
             true => intended,
             false => Hosts::of(self.layout.ours().into_iter().map(|at| machines[at].host)),
         }

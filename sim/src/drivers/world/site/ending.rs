@@ -1,7 +1,8 @@
 //! What must be possible from every state: to serve, to come to rest, and to restart.
 
 use super::Site;
-use super::judge::require;
+use super::judge::{SPLIT_MAX, require};
+use super::layout::Flags;
 use super::steps::machine;
 use crate::judge::invariants::losses::check_nothing_lost;
 use crate::language::Action;
@@ -11,13 +12,20 @@ use keel_core::Instant;
 
 /// For how many election timeouts the operator follows advice. A leader may wait out several silent members.
 const ADVICE_PATIENCE: u32 = 240;
+/// How much advice the operator follows before all machines get the autopilot, unless that is owed to work.
+const ADVICE_ROUNDS: u32 = 3;
 
 impl Site<'_> {
     pub(super) fn finish(&mut self) -> Result<(), Violation> {
         let was_rewired = self.layout.is_rewired;
         self.carry_out(&Action::Heal);
+        self.watch_splits()?;
+        self.choose_cluster();
+        if !self.layout.select(|it| it.is_ours() && !it.has_autopilot()).is_empty() {
+            self.go_on_with_these_flags()?;
+        }
         for at in 0..self.layout.machines.len() {
-            if !self.layout.machines[at].has_autopilot {
+            if !self.layout.machines[at].has_autopilot() {
                 self.carry_out(&Action::ToggleAutopilot(machine(at)));
             }
         }
@@ -37,32 +45,108 @@ impl Site<'_> {
         self.check_data()
     }
 
+    /// Lets two serving clusters run until the judge knows whether one of them stops by itself.
+    fn watch_splits(&mut self) -> Result<(), Violation> {
+        for _ in 0..=SPLIT_MAX {
+            if !self.records.splits.is_empty() {
+                self.run_until(self.now().after(self.election()))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Nobody has to adopt the autopilot to get what etcd gives: a majority serves, and an added member joins. A
+    /// member that may repair itself does so, too, whatever it has met before.
+    fn go_on_with_these_flags(&mut self) -> Result<(), Violation> {
+        let since = self.now();
+        let is_complete = |site: &Self| {
+            let running = site.layout.select(|it| it.is_ours() && it.is_on);
+            site.has_served(since) && running == site.members()
+        };
+        for _ in 0..ADVICE_ROUNDS {
+            self.restart_ended();
+            self.settle(is_complete)?;
+            if is_complete(self) || !self.follow_advice(false) {
+                break;
+            }
+        }
+        let since = self.now();
+        self.advise_until(("advice", "service with these flags"), false, |site| {
+            is_complete(site) || site.has_served(since) || !site.has_majority(&site.in_place())
+        })?;
+        let mut joining = self.layout.select(|it| it.is_ours() && it.is_on);
+        joining.retain(|at| self.has_majority(&self.in_place()) && self.may_join(*at));
+        self.advise_until(("waits", "the join of an empty member"), false, |site| {
+            joining.iter().all(|at| site.status(*at).is_some())
+        })
+    }
+
+    /// The machines that run at a listed URL, and have no files but those of that member.
+    fn in_place(&self) -> Vec<usize> {
+        let is_in_place = |at: &usize| {
+            let held = self.records.volumes[*at].member.map(|(_, id)| id);
+            let listed = self.entry_at(*at).map(|(id, _)| id);
+            self.is_sole_bearer(*at) && listed.is_some() && (held.is_none() || held == listed)
+        };
+        self.layout.select(|it| it.is_ours() && it.is_on).into_iter().filter(is_in_place).collect()
+    }
+
+    /// Whether a machine is empty, and its flags let it take the place at its URL. The status of one that is wanted and
+    /// not listed must say how it gets a place.
+    fn may_join(&self, at: usize) -> bool {
+        let listed = self.entry_at(at).map(|(id, _)| id);
+        let has_moved = |other: usize| {
+            other != at && listed.is_some() && self.records.volumes[other].id() == listed
+        };
+        let flags = self.layout.machines[at].flags;
+        let is_allowed = match self.added_id(at) {
+            // `--self-repair` waits for all voters before it counts its member as new.
+            Some(_) => flags != Flags::SelfRepair,
+            None if listed.is_some() => flags != Flags::Plain,
+            None => flags == Flags::Autopilot && self.is_among(at, self.wanted_peers()),
+        };
+        is_allowed
+            && self.is_sole_bearer(at)
+            && self.records.volumes[at].member.is_none()
+            && !self.layout.ours().into_iter().any(has_moved)
+    }
+
+    /// Starts the processes that have ended by themselves, as their supervisor does.
+    fn restart_ended(&mut self) {
+        for at in self.layout.select(|it| it.is_on) {
+            if !self.machine(at).should_run.get() {
+                self.boot(at);
+            }
+        }
+    }
+
     fn come_to_rest(&mut self) -> Result<(), Violation> {
         let since = self.now();
-        self.advise_until("rest", true, |site| {
+        self.advise_until(("advice", "rest"), true, |site| {
             site.is_at_rest(since) && site.neighbour_serves(since)
         })
     }
 
     fn serve_without_the_dead(&mut self) -> Result<(), Violation> {
         let since = self.now();
-        self.advise_until("service by an intact majority", false, |site| {
+        self.advise_until(("advice", "service by an intact majority"), false, |site| {
             let running = site.layout.select(|it| it.is_ours() && it.is_on);
-            site.has_served(since) || !site.records.has_majority(&running)
+            site.has_served(since) || !site.has_majority(&running)
         })
     }
 
     fn advise_until(
         &mut self,
-        goal: &str,
+        (invariant, goal): (&'static str, &str),
         may_start: bool,
         is_reached: impl Fn(&Self) -> bool,
     ) -> Result<(), Violation> {
         let end = self.now().after(self.election() * ADVICE_PATIENCE);
         while !is_reached(self) {
-            require(self.now() < end, "advice", || {
-                format!("it does not lead to {goal}: {}", self.activities())
+            require(self.now() < end, invariant, || {
+                format!("nothing leads to {goal}: {}", self.activities())
             })?;
+            self.restart_ended();
             self.settle(&is_reached)?;
             if !is_reached(self) {
                 self.follow_advice(may_start);

@@ -8,13 +8,15 @@ use crate::machine::member::name;
 use crate::run::Violation;
 use keel_core::autopilot::REVISION_BUMP;
 use keel_core::startup::StartStage;
-use keel_core::{NodeId, Status, View};
+use keel_core::{Instant, NodeId, Status, View};
 use serde_json::Value;
 
 /// Within how many election timeouts one machine hears of another, or that it is gone.
 const HEARING: u32 = 4;
 /// For how many a voter is away before its cluster may do without it.
 const ABSENCE: u32 = 55;
+/// For how many two clusters may acknowledge writes although they can hear each other.
+pub(super) const SPLIT_MAX: u32 = 3 * HEARING;
 
 pub(super) fn require(
     holds: bool,
@@ -45,6 +47,7 @@ impl Site<'_> {
             self.records.reviewed = self.now();
             self.review_links();
             self.review_pages()?;
+            self.review_splits()?;
         }
         Ok(())
     }
@@ -79,7 +82,8 @@ impl Site<'_> {
                 machine.id.set(status.id);
                 self.on_start(at, status.id, &view)?;
             }
-            self.records.applied.insert((view.cluster.id, status.id), view.cluster.clone());
+            let member = self.records.volumes[at].member.expect("its start was noted");
+            self.records.applied.insert(member, view.cluster.clone());
             self.on_view(at, &view)?;
             machine.looked.replace(Some(view));
         }
@@ -103,8 +107,13 @@ impl Site<'_> {
 
     /// A member begins to take part in raft.
     fn on_start(&mut self, at: usize, id: NodeId, view: &View) -> Result<(), Violation> {
-        let (cluster, is_ours) = (view.cluster.id, self.layout.machines[at].is_ours());
-        self.log(&format!("{} runs as {id} in {cluster:x}", name(at)));
+        let is_ours = self.layout.machines[at].is_ours();
+        self.log(&format!("{} runs as {id} in {:x}", name(at), view.cluster.id));
+        let cluster = self.records.history_of(at, view.cluster.id, id);
+        if self.records.forcing.contains(&at) {
+            self.on_forced_start(at, (cluster, id), view);
+            return Ok(());
+        }
         if !self.records.clusters.contains_key(&cluster) {
             self.on_new_cluster(at, view)?;
         }
@@ -112,11 +121,16 @@ impl Site<'_> {
             format!("{} runs with the cluster id of another deployment", name(at))
         })?;
         let volume = self.records.volumes[at];
-        require(
-            volume.id() == Some(id) || !self.records.ran_until.contains_key(&id),
-            "one-voter",
-            || format!("{} is given the id {id}, which has run on another volume", name(at)),
-        )?;
+        if volume.id() != Some(id) && self.records.ran_until.contains_key(&id) {
+            let entry = self.records.clusters[&cluster].newest.cluster.members.get(&id);
+            let is_unseen = entry.is_some_and(|it| it.client_urls.is_empty());
+            require(
+                is_unseen && self.records.added.contains(&self.url_of(at)),
+                "one-voter",
+                || format!("{} is given the id {id}, which has run on another volume", name(at)),
+            )?;
+            self.records.broken = Some(Assumption::NewMemberKeepsVolume);
+        }
         let is_twin =
             |other: &usize| *other != at && self.status(*other).is_some_and(|it| it.id == id);
         if let Some(twin) = self.layout.ours().into_iter().find(is_twin) {
@@ -129,6 +143,21 @@ impl Site<'_> {
         let owes = is_old.then(|| self.records.clusters[&cluster].newest.index.next());
         self.records.volumes[at] = VolumeRecord { member: Some((cluster, id)), owes, ..volume };
         Ok(())
+    }
+
+    /// A forced member begins a history of its own, which the operator wants.
+    fn on_forced_start(&mut self, at: usize, (left, id): (u64, NodeId), view: &View) {
+        let (url, records) = (self.url_of(at), &mut self.records);
+        let key = left.wrapping_add(records.clusters.len() as u64);
+        if let Some(history) = records.clusters.get_mut(&left) {
+            history.is_forsaken = true;
+            let known = history.newest.cluster.members.keys().chain(view.cluster.members.keys());
+            records.dismissed.extend(known.filter(|it| **it != id));
+        }
+        records.may_vote.insert(url);
+        records.clusters.insert(key, ClusterHistory::new(view.clone(), true));
+        records.wanted = Some(key);
+        records.volumes[at] = VolumeRecord { member: Some((key, id)), ..VolumeRecord::default() };
     }
 
     fn have_witness(&self, twins: [usize; 2]) -> bool {
@@ -144,18 +173,25 @@ impl Site<'_> {
 
     /// Whether a machine's flags name another one, which it has been able to reach for a while.
     fn has_called(&self, from: usize, to: usize) -> bool {
-        let (caller, failed) =
-            (self.layout.machines[from], self.records.unreachable.get(&(from, to)));
-        caller.has_autopilot
+        let caller = self.layout.machines[from];
+        caller.has_autopilot()
             && caller.peers.contains(self.layout.machines[to].host)
-            && self.can_reach(from, to)
+            && self.has_reached(from, to)
+    }
+
+    fn has_reached(&self, from: usize, to: usize) -> bool {
+        let failed = self.records.unreachable.get(&(from, to));
+        self.can_reach(from, to)
             && failed.is_none_or(|at| self.now() > at.after(self.election() * HEARING))
     }
 
     /// Whether a machine has run as a member with the autopilot for a while.
     fn is_established(&self, at: usize) -> bool {
-        self.layout.machines[at].has_autopilot
-            && self.status(at).is_some()
+        self.layout.machines[at].has_autopilot() && self.has_run_a_while(at)
+    }
+
+    fn has_run_a_while(&self, at: usize) -> bool {
+        self.status(at).is_some()
             && self.now().since(self.records.booted[at]) > self.election() * HEARING
     }
 
@@ -167,11 +203,7 @@ impl Site<'_> {
     fn on_new_cluster(&mut self, at: usize, view: &View) -> Result<(), Violation> {
         let (is_ours, ours) = (self.layout.machines[at].is_ours(), self.layout.ours());
         let is_recovered = view.kv.revision().unsigned_abs() >= REVISION_BUMP;
-        let holds_wanted = |other: &usize| {
-            self.records.volumes[*other]
-                .member
-                .is_some_and(|(cluster, _)| Some(cluster) == self.records.wanted)
-        };
+        let holds_wanted = |other: &usize| self.records.holds_wanted(*other);
         if is_ours && (is_recovered || !ours.iter().any(holds_wanted)) {
             require(!is_recovered || self.records.is_given_up, "consent", || {
                 format!("{} makes a new cluster of its files unasked", name(at))
@@ -188,16 +220,13 @@ impl Site<'_> {
                 format!("{} founds a cluster while a member of another one calls", name(at))
             })?;
         }
-        let (led, writes, served) = Default::default();
-        self.records.clusters.insert(
-            view.cluster.id,
-            ClusterHistory { is_ours, newest: view.clone(), led, writes, served },
-        );
+        self.records.clusters.insert(view.cluster.id, ClusterHistory::new(view.clone(), is_ours));
         Ok(())
     }
 
     fn on_view(&mut self, at: usize, view: &View) -> Result<(), Violation> {
-        let history = self.records.clusters.get_mut(&view.cluster.id).expect("its start was noted");
+        let history = self.records.history_on(at).and_then(|it| self.records.clusters.get_mut(&it));
+        let history = history.expect("its start was noted");
         if let Some((_, key)) = history.writes.range(..=view.kv.revision()).next_back() {
             require(view.kv.get(key).is_some(), "durable", || {
                 format!("{} lacks {key:?}", name(at))
@@ -207,10 +236,33 @@ impl Site<'_> {
             return Ok(());
         }
         let before = std::mem::replace(&mut history.newest, view.clone());
-        let mut removed =
-            before.cluster.voters().filter(|(id, _)| view.cluster.removed.contains(id));
-        removed.try_for_each(|(id, member)| {
-            self.on_removal(id, machine_at(&member.peer_urls[0]), view)
+        let is_evicted =
+            |id: &NodeId| view.cluster.removed.contains(id) && !self.records.dismissed.contains(id);
+        for (id, member) in before.cluster.members.iter().filter(|(id, _)| is_evicted(id)) {
+            let host = machine_at(&member.peer_urls[0]);
+            self.on_eviction(*id, host)?;
+            if !member.learner {
+                self.on_removal(*id, host, view)?;
+            }
+        }
+        view.cluster.voters().try_for_each(|(_, voter)| {
+            let url = &voter.peer_urls[0];
+            require(self.records.may_vote.contains(url), "consent", || {
+                format!("{url} gets a vote, for which no flags and no command have asked")
+            })
+        })
+    }
+
+    /// Only a command removes a member without the autopilot that answers at its listed URL.
+    fn on_eviction(&self, id: NodeId, at: usize) -> Result<(), Violation> {
+        let answers = !self.layout.machines[at].has_autopilot()
+            && self.layout.machines[at].host == at
+            && self.is_sole_bearer(at)
+            && self.has_run_a_while(at)
+            && self.status(at).is_some_and(|it| it.id == id)
+            && self.layout.ours().into_iter().all(|from| self.has_reached(from, at));
+        require(!answers, "stays", || {
+            format!("{} is removed, although it answers and has no autopilot", name(at))
         })
     }
 
@@ -280,8 +332,10 @@ impl Site<'_> {
 
     fn on_acknowledgement(
         &mut self,
-        Acknowledgement { cluster, revision, key, sent }: Acknowledgement,
+        Acknowledgement { at, cluster, revision, key, sent }: Acknowledgement,
     ) -> Result<(), Violation> {
+        let cluster = self.records.history_of(at, cluster, self.machine(at).id.get());
+        self.records.acknowledged[at] = Some(self.now());
         let history = self.records.clusters.get_mut(&cluster).expect("a member of it has run");
         history.served = history.served.max(sent);
         require(history.writes.insert(revision, key).is_none(), "durable", || {
@@ -296,6 +350,38 @@ impl Site<'_> {
                 self.records.unreachable.insert((from, to), self.now());
             }
         }
+    }
+
+    /// Two clusters of one deployment do not go on acknowledging writes while their members can hear each other.
+    fn review_splits(&mut self) -> Result<(), Violation> {
+        let (now, mut serving) = (self.now(), self.layout.ours());
+        serving.retain(|at| {
+            let is_recent = |it: Instant| now.since(it) < self.election() * HEARING;
+            self.status(*at).is_some() && self.records.acknowledged[*at].is_some_and(is_recent)
+        });
+        let pairs = serving.iter().flat_map(|from| serving.iter().map(|to| (*from, *to)));
+        let since = |pair| (pair, self.records.splits.get(&pair).copied().unwrap_or(now));
+        self.records.splits = pairs.filter(|pair| self.must_yield(*pair)).map(since).collect();
+        self.records.splits.iter().try_for_each(|((from, to), since)| {
+            require(now.since(*since) < self.election() * SPLIT_MAX, "one-cluster", || {
+                format!("{} and {} acknowledge writes for two clusters", name(*from), name(*to))
+            })
+        })
+    }
+
+    /// Whether a member calls one of another cluster, and can tell: by the autopilot on both, or as in etcd because
+    /// the other has the same cluster id and calls it removed.
+    fn must_yield(&self, (from, to): (usize, usize)) -> bool {
+        let [Some(caller), Some(other)] = [from, to].map(|at| self.records.volumes[at].member)
+        else {
+            return false;
+        };
+        let [own, others] = [caller, other].map(|it| &self.records.applied[&it]);
+        let is_fenced = own.id == others.id
+            && others.removed.contains(&caller.1)
+            && own.members.values().any(|it| it.peer_urls.contains(&self.url_of(to)));
+        let have_met = self.has_called(from, to) && self.layout.machines[to].has_autopilot();
+        caller.0 != other.0 && self.has_reached(from, to) && (is_fenced || have_met)
     }
 
     /// A page says "at rest" only while each member runs once, and all follow one leader.

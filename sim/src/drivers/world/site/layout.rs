@@ -12,6 +12,16 @@ pub(super) enum Tenant {
     UnnamedNeighbour,
 }
 
+/// The kind of flags with which a machine starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Flags {
+    Autopilot,
+    /// etcd's flags, and `--self-repair`.
+    SelfRepair,
+    /// etcd's flags alone.
+    Plain,
+}
+
 /// How one machine is set up.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HostSetup {
@@ -19,12 +29,17 @@ pub(super) struct HostSetup {
     pub(super) host: usize,
     pub(super) peers: Hosts,
     pub(super) tenant: Tenant,
-    /// Without it, the member has `--self-repair`.
-    pub(super) has_autopilot: bool,
+    pub(super) flags: Flags,
     /// Whether it was started, and not given up since.
     pub(super) is_deployed: bool,
     pub(super) is_on: bool,
+    /// Whether it is gone for good.
+    pub(super) is_dead: bool,
     pub(super) has_saved_disk: bool,
+    /// Whether the operator has put its URL into the member list, and not taken it out since.
+    pub(super) is_listed: bool,
+    /// Whether the last such command has asked for a learner.
+    pub(super) is_learner: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -43,10 +58,13 @@ impl Layout {
             host,
             peers,
             tenant: Tenant::Ours,
-            has_autopilot: true,
+            flags: Flags::Autopilot,
             is_deployed: host < size(knobs.members),
             is_on: false,
+            is_dead: false,
             has_saved_disk: false,
+            is_listed: host < size(knobs.members),
+            is_learner: false,
         };
         Layout {
             machines: (0..knobs.machines()).map(setup).collect(),
@@ -60,11 +78,18 @@ impl Layout {
         for at in these {
             let machine = &mut self.machines[*at];
             match *action {
-                Action::Start(_) => (machine.is_on, machine.is_deployed) = (true, true),
+                Action::Start(_) => machine.switch_on(),
                 Action::Kill(_)
                 | Action::PowerOff(_)
                 | Action::WipeDisk(_)
-                | Action::RevertDisk(_) => machine.is_on = false,
+                | Action::RevertDisk(_)
+                | Action::RestoreDisk(..) => machine.is_on = false,
+                Action::Destroy(_) => {
+                    (machine.is_on, machine.is_deployed, machine.is_dead) = (false, false, true)
+                }
+                Action::SwapDisks(..) => {
+                    those.iter().chain([at]).for_each(|it| self.machines[*it].is_on = false)
+                }
                 Action::CloneDisk(..) => {
                     those.iter().for_each(|to| self.machines[*to].is_on = false)
                 }
@@ -78,7 +103,28 @@ impl Layout {
                 Action::SetPeers(_, peers) => machine.peers = peers,
                 Action::MakeNeighbour(_) => machine.tenant = Tenant::Neighbour,
                 Action::MakeUnnamedNeighbour(_) => machine.tenant = Tenant::UnnamedNeighbour,
-                Action::ToggleAutopilot(_) => machine.has_autopilot ^= true,
+                Action::ToggleAutopilot(_) if machine.has_autopilot() => {
+                    machine.flags = Flags::SelfRepair
+                }
+                Action::ToggleAutopilot(_) => machine.flags = Flags::Autopilot,
+                Action::UsePlainFlags(_) => machine.flags = Flags::Plain,
+                Action::ForceNewCluster(_) => {
+                    machine.flags = Flags::Plain;
+                    machine.switch_on();
+                    self.machines.iter_mut().for_each(|it| it.is_listed = it.host == *at);
+                }
+                Action::MemberAdd(_) | Action::Promote(_) => {
+                    (machine.is_listed, machine.is_learner) = (true, false)
+                }
+                Action::MemberAddLearner(_) => {
+                    (machine.is_listed, machine.is_learner) = (true, true)
+                }
+                Action::Remove(_) => (machine.is_listed, machine.is_learner) = (false, false),
+                Action::MemberUpdate(..) => {
+                    machine.is_listed = false;
+                    those.iter().for_each(|to| self.machines[*to].is_listed = true);
+                }
+                Action::MoveLeader(_) => {}
                 Action::Firewall(..) | Action::RedirectDns(..) | Action::SwapAddresses(..) => {
                     self.is_rewired = true
                 }
@@ -101,5 +147,13 @@ impl Layout {
 impl HostSetup {
     pub(super) fn is_ours(&self) -> bool {
         self.tenant == Tenant::Ours
+    }
+
+    pub(super) fn has_autopilot(&self) -> bool {
+        self.flags == Flags::Autopilot
+    }
+
+    fn switch_on(&mut self) {
+        (self.is_on, self.is_deployed, self.is_dead) = (true, true, false);
     }
 }

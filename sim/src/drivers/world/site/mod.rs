@@ -1,9 +1,9 @@
-//! Whole servers under an operator who knows machines, and none of keel's procedures
+//! Whole servers under an operator who knows machines or etcd's manual, and none of keel's procedures
 //! (docs/reference/internals/checker.md).
 //!
 //! ```text
-//!   steps ─┬─► search: every sequence ─┬─► Site: actions ─► ending: advice until all is at rest
-//!          └─► draw: a long one ───────┘          └──────────┴─► judge: invariants and assumptions
+//!   opening, and then ─┬─► search: every sequence ─┬─► Site: actions, ─► ending: advice until all is at rest
+//!   steps or manual    └─► draw: a long one ───────┘   procedures └────────┴─► judge: invariants and assumptions
 //! ```
 
 mod actions;
@@ -12,11 +12,15 @@ mod ending;
 mod fork;
 mod judge;
 mod layout;
+mod manual;
+mod opening;
+mod procedures;
 mod records;
 mod search;
 mod state;
 mod steps;
 
+pub use opening::{FirstCluster, Opening};
 pub use search::{Search, SearchTotals};
 pub(crate) use steps::draw;
 
@@ -27,7 +31,8 @@ use super::net::WorldNet;
 use crate::language::Scenario;
 use crate::run::Violation;
 use bytes::Bytes;
-use keel_core::{Instant, Status};
+use keel_core::members::Member;
+use keel_core::{Instant, NodeId, Status};
 use keel_server::Handle;
 use keel_wire::messages::autopilot::DetailedPage;
 use layout::Layout;
@@ -65,14 +70,14 @@ impl Site<'_> {
             world.scheduler.spawn_client(write(net, Rc::clone(machine), sender.clone()));
         }
         let (layout, records) =
-            (Layout::new(&world.scenario.knobs), Records::new(world.machines.len()));
+            (Layout::new(&world.scenario.knobs), Records::new(&world.scenario.knobs));
         Site { world, layout, records, acknowledgements }
     }
 
     fn play(&mut self, scenario: &Scenario) -> Result<(), Violation> {
         for (at, action) in &scenario.actions {
             self.run_until(Instant(0).after(*at))?;
-            self.run_action(action);
+            self.run_action(action)?;
         }
         self.run_until(Instant(0).after(scenario.knobs.run))
     }
@@ -129,6 +134,32 @@ impl Site<'_> {
         config.as_ref().filter(|_| machine.should_run.get()).map(|it| it.status.details())
     }
 
+    /// The member that the wanted cluster lists at a machine's URL.
+    fn entry_at(&self, at: usize) -> Option<(NodeId, &Member)> {
+        let (members, url) = (&self.records.wanted()?.newest.cluster.members, self.url_of(at));
+        members.iter().find(|(_, it)| it.peer_urls.contains(&url)).map(|(id, it)| (*id, it))
+    }
+
+    /// The id under which `member add` has listed an empty machine, if that id has never run.
+    fn added_id(&self, at: usize) -> Option<NodeId> {
+        let (id, _) = self.entry_at(at)?;
+        let is_new = self.records.added.contains(&self.url_of(at))
+            && !self.records.ran_until.contains_key(&id);
+        (is_new && self.records.volumes[at].member.is_none()).then_some(id)
+    }
+
+    /// Whether these machines can be a quorum of the wanted cluster. As in etcd, an added voter needs no files for that.
+    fn has_majority(&self, machines: &[usize]) -> bool {
+        let added = Vec::from_iter(machines.iter().filter_map(|at| self.added_id(*at)));
+        self.records.has_majority(machines, &added)
+    }
+
+    /// Whether no other machine has had a machine's host name.
+    fn is_sole_bearer(&self, at: usize) -> bool {
+        let machines = &self.layout.machines;
+        machines.iter().filter(|it| it.host == machines[at].host).count() == 1
+    }
+
     /// The machine to which a host name leads.
     fn machine_named(&self, host: usize) -> Option<usize> {
         let addresses = self.world.context.addresses.borrow();
@@ -148,7 +179,7 @@ async fn write(net: WorldNet, machine: Rc<Machine>, results: mpsc::Sender<Acknow
         {
             let (cluster, revision) = (header.cluster_id, header.revision);
             results
-                .send(Acknowledgement { cluster, revision, key, sent })
+                .send(Acknowledgement { at: machine.at, cluster, revision, key, sent })
                 .expect("the site takes it");
         }
     }

@@ -3,7 +3,8 @@
 
 use super::Site;
 use super::fork::Fork;
-use super::steps::{LONG_WAIT, OperatorStep, append, opening};
+use super::opening::Opening;
+use super::steps::{LONG_WAIT, OperatorStep, append};
 use crate::drivers::world::{STACK, World, panics};
 use crate::language::{Action, Scenario};
 use crate::run::Violation;
@@ -13,6 +14,7 @@ use std::{io, thread};
 
 /// A search in breadth.
 pub struct Search {
+    opening: Opening,
     jobs: usize,
     seen: BTreeSet<String>,
     /// The states whose steps are yet to be tried, with their depths.
@@ -33,11 +35,11 @@ pub struct SearchTotals {
 type StepResult = (Duration, String, Option<String>, bool);
 
 impl Search {
-    /// Begins with a serving cluster, or with empty members.
+    /// A search that has tried no step yet.
     #[must_use]
-    pub fn new(is_serving: bool, is_named: bool, jobs: usize) -> Search {
-        let frontier = [(0, opening(is_serving, is_named))].into();
-        Search { jobs, seen: BTreeSet::new(), frontier, totals: SearchTotals::default() }
+    pub fn new(opening: Opening, is_named: bool, jobs: usize) -> Search {
+        let frontier = [(0, opening.scenario(is_named))].into();
+        Search { opening, jobs, seen: BTreeSet::new(), frontier, totals: SearchTotals::default() }
     }
 
     /// The length up to which all sequences are checked.
@@ -92,7 +94,7 @@ impl Search {
             io::Error::other(format!("{why}, before the next step of\n{scenario}"))
         })?;
         let (steps, mut forks, mut results) =
-            (site.distinct_steps(), VecDeque::<Fork>::new(), Vec::new());
+            (site.distinct_steps(self.opening), VecDeque::<Fork>::new(), Vec::new());
         for step in &steps {
             // Steps differ in length and are collected in order, so more of them run than there are cores.
             if forks.len() == 2 * self.jobs {
@@ -122,7 +124,7 @@ impl Search {
 
 impl Site<'_> {
     fn take(&mut self, step: &[Action]) -> Result<(), Violation> {
-        step.iter().for_each(|action| self.carry_out(action));
+        step.iter().try_for_each(|action| self.run_action(action))?;
         if step.is_empty() {
             self.run_until(self.now().after(LONG_WAIT))?;
         }

@@ -1,6 +1,7 @@
 //! When two states count as one: if they differ only in ids, indexes, timers, and the names of the three members.
 
 use super::Site;
+use super::opening::Opening;
 use super::records::VolumeRecord;
 use super::steps::OperatorStep;
 use crate::judge::invariants::autopilot::machine_at;
@@ -25,9 +26,9 @@ impl Site<'_> {
     }
 
     /// The next steps, without those that are symmetric to an earlier one.
-    pub(super) fn distinct_steps(&self) -> Vec<OperatorStep> {
+    pub(super) fn distinct_steps(&self, opening: Opening) -> Vec<OperatorStep> {
         let (state, mut seen) = (self.describe(), BTreeSet::new());
-        let mut steps = self.layout.steps().concat();
+        let mut steps = opening.steps(&self.layout).concat();
         steps.retain(|step| {
             let text = step.iter().fold(state.clone(), |text, action| format!("{text}\n{action}"));
             seen.insert(self.canonical(&text))
@@ -52,6 +53,11 @@ impl Site<'_> {
                     .map(|it| format!("desired {}", hosts(&mut it.peers.iter()))),
             );
         }
+        let dead = self.layout.machines.iter().filter(|it| it.is_dead);
+        facts.extend(dead.map(|it| format!("dead {}", name(it.host))));
+        let forsaken = self.records.clusters.values().filter(|it| it.is_forsaken);
+        facts.extend(forsaken.take(1).map(|_| String::from("forced")));
+        facts.extend(self.records.snapshot.iter().map(|_| String::from("restored")));
         let network = self.world.context.network.borrow();
         facts.extend(
             network
@@ -69,7 +75,7 @@ impl Site<'_> {
         let names = [at, setup.host, self.machine_named(at).unwrap_or(at)].map(name).join(" ");
         let role =
             self.status(at).map(|it| (it.leader == it.id, it.leader == keel_core::NodeId::NONE));
-        let flags = (setup.tenant, setup.has_autopilot, setup.is_on, role);
+        let flags = (setup.tenant, setup.flags, setup.is_on, role);
         let volumes = [&self.records.volumes[at], &self.records.saved[at].record]
             .map(|it| self.describe_volume(it));
         // Words with digits are URLs, addresses and ids.

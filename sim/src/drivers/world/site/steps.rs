@@ -1,16 +1,17 @@
-//! The operator's steps, on three members, a spare machine and two machines of a neighbour.
+//! The steps of an operator who knows only machines, on three members, a spare machine and two machines of a neighbour.
 //!
 //! A change to a machine that is off shows only at its start. So a step is one change with the start that it needs.
 
 use super::layout::Layout;
+use super::opening::{FirstCluster, Opening};
 use crate::language::Action::{
-    CloneDisk, CopyDisk, Firewall, FollowAdvice, Heal, MakeNeighbour, MakeUnnamedNeighbour,
-    NameHost, PowerOff, RedirectDns, RevertDisk, SetPeers, Start, SwapAddresses, ToggleAutopilot,
-    WipeDisk,
+    CloneDisk, Firewall, FollowAdvice, Heal, MakeNeighbour, MakeUnnamedNeighbour, NameHost,
+    PowerOff, RedirectDns, RevertDisk, SetPeers, Start, SwapAddresses, ToggleAutopilot, WipeDisk,
 };
-use crate::language::{Action, Hosts, Knobs, Level, Scenario, Target};
+use crate::language::{Action, Hosts, Scenario, Target};
 use crate::machine::faults::ResolvedAction;
 use crate::machine::random::Random;
+use clap::ValueEnum;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -28,32 +29,16 @@ pub(super) fn machine(at: usize) -> Target {
     Target::Member(at + 1)
 }
 
-/// The scenario before the first step: two empty members that wait for the third, or a cluster that has served since
-/// its disks were saved.
-pub(super) fn opening(is_serving: bool, is_named: bool) -> Scenario {
-    let (think, run) =
-        (Duration::from_secs(2), Duration::from_secs(if is_serving { 12 } else { 0 }));
-    let knobs = Knobs {
-        primitive: 1,
-        may_lose_writes: 1,
-        spare: 3,
-        named: is_named.into(),
-        think,
-        run,
-        ..Knobs::miniature()
-    };
-    let started = MEMBERS.into_iter().take(if is_serving { 3 } else { 2 });
-    let mut actions = Vec::from_iter(started.map(|at| (Duration::ZERO, Start(machine(at)))));
-    if is_serving {
-        actions.extend(MEMBERS.map(|at| (Duration::from_secs(9), CopyDisk(machine(at)))));
-    }
-    Scenario { level: Level::Autopilot, actions, ..Scenario::without_actions(knobs) }
-}
-
-/// A long sequence, whose steps often come before the members have finished with the last one.
+/// A long sequence, whose steps often come before the members have finished with the last one. Every other odd seed
+/// has the steps of etcd's manual.
 pub(crate) fn draw(seed: u64) -> Scenario {
     let mut random = Random::stream(seed, "primitive steps");
-    let mut scenario = opening(random.happens(800), random.happens(700));
+    let opening = match (random.happens(800), seed % 4) {
+        (_, 3) => Opening::Manual(*random.pick(FirstCluster::value_variants())),
+        (true, _) => Opening::Serving,
+        (false, _) => Opening::Empty,
+    };
+    let mut scenario = opening.scenario(random.happens(700));
     scenario.knobs.seed = seed;
     for _ in 0..random.between(4, 12) {
         let (mut layout, machines) = (Layout::new(&scenario.knobs), scenario.knobs.machines());
@@ -61,7 +46,8 @@ pub(crate) fn draw(seed: u64) -> Scenario {
             layout.apply(&ResolvedAction::new(action, |it| it.resolve(machines, None, |_| true)));
         }
         // By kind first, or the many lists of peers would crowd out the rest.
-        let kinds = Vec::from_iter(layout.steps().into_iter().filter(|kind| !kind.is_empty()));
+        let kinds =
+            Vec::from_iter(opening.steps(&layout).into_iter().filter(|kind| !kind.is_empty()));
         let kind = random.pick(&kinds);
         let step = random.pick(kind);
         let longest = *random.pick(&[10, 40, 100]);
@@ -80,10 +66,8 @@ pub(super) fn append(scenario: &mut Scenario, step: &[Action], pause: Duration) 
 
 impl Layout {
     /// All steps that can come next, by kind.
-    pub(super) fn steps(&self) -> [Vec<OperatorStep>; 8] {
-        let mut patience = vec![vec![FollowAdvice], Vec::new()];
-        patience.extend(self.is_rewired.then(|| vec![Heal]));
-        [
+    pub(super) fn machine_steps(&self) -> Vec<Vec<OperatorStep>> {
+        vec![
             self.power(),
             self.disks(),
             self.spare(),
@@ -91,11 +75,16 @@ impl Layout {
             self.firewalls(),
             self.pointers(),
             self.neighbour(),
-            patience,
+            self.patience(),
         ]
     }
 
-    fn power(&self) -> Vec<OperatorStep> {
+    pub(super) fn patience(&self) -> Vec<OperatorStep> {
+        let heal = self.is_rewired.then(|| vec![Heal]);
+        [vec![FollowAdvice], Vec::new()].into_iter().chain(heal).collect()
+    }
+
+    pub(super) fn power(&self) -> Vec<OperatorStep> {
         let switch = |at: usize| if self.machines[at].is_on { PowerOff } else { Start };
         self.ours().into_iter().map(|at| vec![switch(at)(machine(at))]).collect()
     }
