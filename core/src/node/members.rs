@@ -45,11 +45,15 @@ impl Node {
             links: &self.links,
             raft: &self.raft,
         };
-        let verdict = check.check(&change).and_then(|()| {
-            let payload = Payload::Change { bytes, change };
-            self.requests.submit(self.now, ticket, payload, &mut self.raft)
-        });
-        if let Err(refusal) = verdict {
+        if let Err(refusal) = check.check(&change) {
+            return self.send_reply(ticket, Err(refusal));
+        }
+        if self.awaits_leader() && self.can_hold_change() {
+            self.next_change = Some(NextChange::Own { ticket, bytes, change });
+            return;
+        }
+        let payload = Payload::Change { bytes, change };
+        if let Err(refusal) = self.requests.submit(self.now, ticket, payload, &mut self.raft) {
             self.send_reply(ticket, Err(refusal));
         }
     }

@@ -1,8 +1,10 @@
-//! The membership change that waits for its predecessor to be applied on the leader.
+//! The membership change that waits until a leader can take it.
 //!
-//! A member applies a change once it has the entry on its own disk. A follower with a faster disk can therefore answer
-//! its client before the leader has applied the change. The leader would check that client's next change against the
-//! old members, and raft would drop it.
+//! Raft drops a change without a word while the leader has not applied an entry that may be a change too. Operators meet
+//! that in two ways. A follower with a faster disk can answer one change before the leader has applied it. And to a new
+//! leader any entry of an earlier term may be a change, just when an operator removes the member that has failed.
+//!
+//! Like a write, a member's own change also waits while there is no leader.
 
 use super::Node;
 use crate::entry::Payload;
@@ -27,7 +29,16 @@ crate::code::code!(enum NextChange {
 
 impl Node {
     pub(super) fn must_change_wait(&self) -> bool {
-        self.next_change.is_none() && self.raft.leads_with_unapplied_change()
+        self.raft.has_pending_change() && self.can_hold_change()
+    }
+
+    /// A change whose client has given up makes room for the next one.
+    pub(super) fn can_hold_change(&self) -> bool {
+        match &self.next_change {
+            None => true,
+            Some(NextChange::Own { ticket, .. }) => !self.requests.is_open(*ticket),
+            Some(NextChange::Forwarded { .. }) => false,
+        }
     }
 
     /// Takes a change out of a forwarded message, if it has to wait.
@@ -45,7 +56,11 @@ impl Node {
     }
 
     pub(super) fn can_release_change(&self) -> bool {
-        self.next_change.is_some() && !self.raft.leads_with_unapplied_change()
+        match self.next_change {
+            None => false,
+            Some(NextChange::Own { .. }) if self.awaits_leader() => false,
+            Some(_) => !self.raft.has_pending_change(),
+        }
     }
 
     pub(super) fn release_change(&mut self) {

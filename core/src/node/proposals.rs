@@ -28,12 +28,14 @@ impl Node {
             && self.leadership.is_leader_new(self.now, self.config.election)
     }
 
+    /// Whether a proposal has to wait for a leader that can take it.
+    pub(super) fn awaits_leader(&self) -> bool {
+        self.raft.leader() == NodeId::NONE || self.raft.hands_over() || self.awaits_way_to_leader()
+    }
+
     /// Proposes the queued proposals again, if there is a leader that can take them.
     pub(super) fn propose_parked(&mut self) {
-        if self.raft.leader() == NodeId::NONE
-            || self.raft.hands_over()
-            || self.awaits_way_to_leader()
-        {
+        if self.awaits_leader() {
             return;
         }
         for proposal in self.requests.take_parked() {

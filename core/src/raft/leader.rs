@@ -151,12 +151,17 @@ impl Raft {
         Ok(self.log.last())
     }
 
+    /// Whether this member leads, and has not applied an entry that may be a membership change: the last change that
+    /// it has appended, or any entry of an earlier term.
+    pub(crate) fn has_pending_change(&self) -> bool {
+        matches!(&self.role, RaftRole::Leader(leader) if leader.pending_change > self.log.applied)
+    }
+
     /// Replaces a membership change that is not allowed at the moment by an empty entry.
     fn replace_disallowed_change(&mut self, payload: Payload) -> Payload {
         let Payload::Change { change, .. } = &payload else { return payload };
         let (joint, leaves) = (self.config.is_joint(), change.leaves_joint());
-        let applied = self.log.applied;
-        if self.leader_mut().pending_change > applied || joint != leaves {
+        if self.has_pending_change() || joint != leaves {
             return Payload::Empty;
         }
         payload
@@ -612,8 +617,7 @@ impl Raft {
         if !self.config.auto_leave || !self.config.is_joint() || !self.leads() {
             return;
         }
-        let applied = self.log.applied;
-        if self.leader_mut().pending_change > applied {
+        if self.has_pending_change() {
             return;
         }
         let change = Arc::new(super::Change { v2: true, ..super::Change::default() });

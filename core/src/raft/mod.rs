@@ -497,11 +497,6 @@ impl Raft {
             .filter_map(|entry| entry.payload.command())
     }
 
-    /// Whether this member leads, and has committed a membership change that it has not applied yet.
-    pub(crate) fn leads_with_unapplied_change(&self) -> bool {
-        self.leads() && self.log.has_unapplied_change(self.log.applied)
-    }
-
     /// Whether there are committed entries to apply.
     #[must_use]
     pub fn has_committed(&self) -> bool {

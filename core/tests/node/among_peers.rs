@@ -312,6 +312,62 @@ fn a_change_waits_until_the_leader_has_applied_the_last_one() {
     }
 }
 
+/// An operator changes the membership right after a failure, when raft would refuse or drop the change.
+#[test]
+fn a_change_waits_until_a_leader_can_take_it() {
+    fn without_a_leader(_: &mut World) {}
+    fn in_a_handover(world: &mut World) {
+        world.lead();
+        world.step(Input::Admin { ticket: Ticket(9), order: Order::MoveLeader { to: OTHER } });
+    }
+    fn with_entries_of_an_earlier_term(world: &mut World) {
+        world.take = false;
+        world.lead();
+        let term = Term(world.node.status().term.0 + 1);
+        let body = Body::HeartbeatAck { context: Default::default() };
+        world.step(Input::Peer { from: OTHER, message: Message { term, body } });
+        world.lead();
+    }
+    let peer_urls = vec![String::from("http://moved:2380")];
+    let member = Some(Member { peer_urls: peer_urls.clone(), ..Member::default() });
+    let (ticket, steps) = (Ticket(1), vec![ChangeStep::Update(OTHER)]);
+    let change = Arc::new(Change { ticket, steps, member, ..Change::default() });
+    let own = || Input::Reconfigure { ticket, bytes: Default::default(), change: change.clone() };
+    let payloads = vec![Payload::Change { bytes: Default::default(), change: change.clone() }];
+    let message = Message { term: Term::default(), body: Body::Propose { payloads } };
+    let forwarded = Input::Peer { from: OTHER, message };
+    let cases = [
+        (without_a_leader as fn(&mut World), own()),
+        (in_a_handover, own()),
+        (with_entries_of_an_earlier_term, own()),
+        (with_entries_of_an_earlier_term, forwarded),
+    ];
+    let is_applied = cases.map(|(prepare, input)| {
+        let mut world = World::new(3, true);
+        prepare(&mut world);
+        world.step(input);
+        world.take = true;
+        world.pass(ELECTION * 3);
+        world.node.view().cluster.members[&OTHER].peer_urls == peer_urls
+    });
+    assert_eq!(is_applied, [true; 4]);
+}
+
+/// Its client was told of a timeout, and may have done something else since.
+#[test]
+fn a_change_that_has_timed_out_without_a_leader_is_never_proposed() {
+    let mut world = World::new(3, true);
+    world.is_connected = false;
+    assert_eq!(world.change(1, ChangeStep::Remove(OTHER)), None);
+    world.pass(ELECTION * 10);
+    assert!(world.replies[&Ticket(1)].is_err());
+    assert_eq!(world.change(2, ChangeStep::Update(NodeId(9))), None, "the next one waits");
+    world.is_connected = true;
+    world.pass(ELECTION * 3);
+    assert_eq!(world.replies[&Ticket(2)], Err(Refusal::MemberNotFound));
+    assert_eq!(world.node.view().cluster.members.len(), 3);
+}
+
 /// Every member must support the cluster version.
 #[test]
 fn the_clusters_version_is_the_lowest_that_a_member_speaks() {
