@@ -22,6 +22,7 @@ mod mixed;
 mod nesting;
 mod old_tools;
 mod pages;
+mod procedures;
 mod proxy;
 mod put_back;
 mod questions;
