@@ -46,7 +46,7 @@ const DEPENDENT: [&str; 7] = [
 
 /// Flags that would make a cluster beside the autopilot's, each with what to do.
 const REFUSED: [(&str, &str); 4] = [
-    (flag!("force-new-cluster"), "leave it out, and run `etcdctl autopilot recover`"),
+    (flag!("force-new-cluster"), "leave it out, and run `etcdctl autopilot recover --lost`"),
     (flag!("discovery-srv"), "leave it out; --autopilot-peers=srv+https://NAME reads SRV records"),
     (flag!("discovery-token"), "leave it out"),
     (flag!("discovery-endpoints"), "leave it out"),
