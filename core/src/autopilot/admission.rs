@@ -170,7 +170,8 @@ fn bootstrap(survey: &Survey, may_found_alone: bool) -> Result<Bootstrap, Wait> 
             continue;
         }
         if report.declared != *declared {
-            return Err(Wait::Agreement { size: declared.len(), url: url.clone() });
+            let sides = [(&survey.me, declared), (url, &report.declared)];
+            return Err(Wait::Rollout(sides.map(|(url, flags)| (url.clone(), flags.len()))));
         }
         let member = Member { peer_urls: Vec::from([url.clone()]), ..Member::default() };
         // Such as copies of one empty volume.

@@ -40,6 +40,14 @@ impl DesiredMembership {
         DesiredMembership { peers, outdated: BTreeMap::new() }
     }
 
+    /// All that the flags of a cluster's members, and of hosts without a state, ask for.
+    pub(super) fn of_flags(cluster: u64, survey: &Survey) -> DesiredMembership {
+        let reports = survey.reports.values();
+        let ours = reports.filter(|it| it.running().is_none_or(|it| it.cluster.id == cluster));
+        let peers = ours.flat_map(|it| &it.declared).cloned().collect();
+        DesiredMembership { peers, outdated: BTreeMap::new() }
+    }
+
     /// Whether a member shall stay.
     #[must_use]
     pub fn includes(&self, member: &Member) -> bool {
@@ -78,7 +86,7 @@ impl DesiredMembership {
     /// The flags that count: those of declared members, and of those that ask to become one.
     fn wishes<'a>(&self, cluster: u64, survey: &'a Survey) -> Wishes<'a> {
         let reports = survey.reports.iter().filter(|(url, report)| {
-            !report.declared.is_empty()
+            report.has_autopilot()
                 && report.running().is_none_or(|it| it.cluster.id == cluster)
                 && (self.peers.contains(*url) || report.declared.contains(*url))
         });
@@ -104,7 +112,7 @@ impl DesiredMembership {
         // A pattern with a mistake names nobody.
         let names_nobody = !wish.iter().any(|url| wishes.contains_key(url));
         let url = silent.or(wish.first().filter(|_| names_nobody))?;
-        Some(Wait::Agreement { size: wish.len(), url: url.clone() })
+        Some(Wait::Silent([url.clone()].into()))
     }
 }
 

@@ -5,10 +5,9 @@
 //! on it. That voter must answer at its listed URL, under its id and the cluster's: a clone or a reused address must not
 //! stop a cluster. Silence takes nothing back. One word stops a member, but [proves](Standing) nothing about its files.
 
-use super::{Running, Signs, Standing, Survey, majority};
+use super::{Running, Standing, Survey, Wait, majority};
 use crate::types::NodeId;
 use alloc::string::String;
-use core::fmt;
 
 /// A voter's word that a member was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,17 +29,6 @@ pub struct FenceWatch {
     upheld: Option<Fence>,
 }
 
-/// What a fenced member waits for. Strings are peer URLs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FenceWait<'a> {
-    /// A live quorum may still confirm what this peer says.
-    Proof(&'a String),
-    /// Only the operator can give up the files.
-    Operator(&'a String),
-    /// The voter no longer answers.
-    Voter(&'a String),
-}
-
 impl FenceWatch {
     /// That of a member whose directory has recorded a fence.
     pub(crate) fn behind(fence: Fence) -> FenceWatch {
@@ -48,13 +36,13 @@ impl FenceWatch {
     }
 
     /// Takes in each survey.
-    pub fn observe(&mut self, survey: &Survey, signs: &Signs) {
+    pub fn observe(&mut self, survey: &Survey) {
         let Some(own) = survey.own().running() else { return };
         let repeated = self.heard.and_then(|last| {
-            let now = Fence::raised_by(last.by, survey, signs)?;
+            let now = Fence::raised_by(last.by, survey)?;
             Some(Fence { has_forked: last.has_forked || now.has_forked, ..now })
         });
-        self.heard = own.cluster.voters().find_map(|(id, _)| Fence::raised_by(id, survey, signs));
+        self.heard = own.cluster.voters().find_map(|(id, _)| Fence::raised_by(id, survey));
         self.upheld = self.upheld.filter(|it| !it.is_lifted(survey, own)).or(repeated);
     }
 
@@ -71,13 +59,16 @@ impl FenceWatch {
 }
 
 impl Fence {
-    fn raised_by(by: NodeId, survey: &Survey, signs: &Signs) -> Option<Fence> {
-        let (own, (url, voter)) = (survey.own().running()?, listed_voter(survey, by)?);
+    fn raised_by(by: NodeId, survey: &Survey) -> Option<Fence> {
+        let (own, (_, voter)) = (survey.own().running()?, listed_voter(survey, by)?);
         // A member that has a leader misses few changes, and each of those removes one voter.
         let dropped =
             own.cluster.voters().filter(|(id, _)| !voter.cluster.members.contains_key(id));
         let is_quorum = dropped.count() >= majority(own.cluster.voters().count());
-        (voter.cluster.removed.contains(&own.id) || signs.removed_by.contains(url))
+        voter
+            .cluster
+            .removed
+            .contains(&own.id)
             .then_some(Fence { by, has_forked: is_quorum && own.leader != NodeId::NONE })
     }
 
@@ -106,12 +97,11 @@ impl Fence {
     }
 
     /// What the member waits for while the peer at `url` disputes its files.
-    pub(crate) fn wait<'a>(self, survey: &Survey, url: &'a String) -> FenceWait<'a> {
-        let witness = survey.own().running().and_then(|own| survey.knows_removed(own.id));
-        match witness {
-            Some(_) if !self.has_forked => FenceWait::Proof(url),
-            None if listed_voter(survey, self.by).is_none() => FenceWait::Voter(url),
-            _ => FenceWait::Operator(url),
+    pub(crate) fn wait(self, survey: &Survey, url: String) -> Wait {
+        match survey.own().running().and_then(|own| survey.knows_removed(own.id)) {
+            Some(it) if !self.has_forked && survey.reports[it].has_autopilot() => Wait::Proof(url),
+            None if listed_voter(survey, self.by).is_none() => Wait::Fenced(url),
+            _ => Wait::Foreign(url),
         }
     }
 }
@@ -121,27 +111,4 @@ fn listed_voter(survey: &Survey, id: NodeId) -> Option<(&String, &Running)> {
     let own = survey.own().running().filter(|own| own.id != id)?;
     let (_, listed) = own.cluster.voters().find(|(voter, _)| *voter == id)?;
     survey.fellows(own).find(|(url, it)| it.id == id && listed.peer_urls.contains(url))
-}
-
-impl fmt::Display for FenceWait<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            FenceWait::Proof(url) => write!(
-                f,
-                "waiting for a quorum to confirm what {url} says: that this member was removed; start the other \
-                 members"
-            ),
-            FenceWait::Operator(url) => write!(
-                f,
-                "waiting for an operator: {url} has removed this member, as --force-new-cluster does; to join its \
-                 cluster, run it with the autopilot, stop the removed members, move their files away, and start \
-                 them on empty data directories"
-            ),
-            FenceWait::Voter(url) => write!(
-                f,
-                "waiting for {url}, which has said that this member was removed: start it; only if its data is \
-                 lost or unwanted, run `etcdctl autopilot recover`, at another survivor if there is one"
-            ),
-        }
-    }
 }

@@ -26,7 +26,7 @@ impl Health {
         let is_healthy = |id: &NodeId| {
             locate(survey, *id).is_some_and(|(url, it)| {
                 let follows = it.leader == *leader && it.applied >= committed;
-                *leader != NodeId::NONE && (follows || survey.reports[url].declared.is_empty())
+                *leader != NodeId::NONE && (follows || !survey.reports[url].has_autopilot())
             })
         };
         let healthy: BTreeSet<NodeId> =
@@ -106,7 +106,7 @@ pub(super) fn newest_log(survey: &Survey) -> Option<&String> {
     let cluster = &survey.best_informed()?.cluster;
     // A removed member waits for a quorum to confirm that, and takes no request for a recovery.
     let is_member = |it: &Running| it.cluster.id == cluster.id && !cluster.removed.contains(&it.id);
-    let has_autopilot = |url: &String| !survey.reports[url].declared.is_empty();
-    let able = survey.running().filter(|(url, it)| is_member(it) && has_autopilot(url));
+    let able =
+        survey.running().filter(|(url, it)| is_member(it) && survey.reports[*url].has_autopilot());
     able.max_by_key(|(_, it)| it.last).map(|(url, _)| url)
 }

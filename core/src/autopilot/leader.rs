@@ -1,5 +1,6 @@
 //! What the leader does to bring the membership to its declaration.
 
+use super::adoption::Adoption;
 use super::location::{is_unconfirmed, locate};
 use super::{
     DesiredMembership, Health, MemberStage, Peers, Report, Running, Signs, Survey, Wait, majority,
@@ -7,13 +8,15 @@ use super::{
 };
 use crate::members::{Cluster, Member};
 use crate::node::LINK_UPTIME_MIN;
+use crate::startup::has_served;
 use crate::types::{Index, Instant, NodeId};
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use core::time::Duration;
 
-/// For how many election timeouts a silent member holds up a change: a scale-down that drops it, its replacement,
-/// or as a learner the next member's join.
+/// For how many election timeouts a member holds up a change: a silent one its removal, and a learner that makes no
+/// progress the next member's join.
 pub(crate) const SILENCE_PATIENCE: u32 = 60;
 
 /// For how many election timeouts a drained member waits for its removal.
@@ -36,6 +39,11 @@ pub struct Autopilot {
     unreached: Peers,
     /// Since when members have neither answered nor called.
     silent_since: BTreeMap<NodeId, Instant>,
+    adoption: Adoption,
+    /// The members that have lost their volumes, with their URLs and since when, until a voter has their place.
+    lost: BTreeMap<NodeId, (String, Instant)>,
+    /// The URL of the last learner, and when it has last made progress.
+    learner: (String, Instant),
     /// The different flags among those who answer, and since when there have been just these.
     flags: (BTreeSet<Peers>, Instant),
     /// By URL, the last reports of members that are recovering the cluster.
@@ -68,7 +76,7 @@ pub enum Step {
 pub enum Removal {
     /// The declaration does not name it.
     Undeclared,
-    /// It has lost its volume, or is a dead learner. It joins again under a new id.
+    /// It has lost its volume, or is a learner that blocks another join. It joins again under a new id.
     Lost,
 }
 
@@ -83,6 +91,9 @@ impl Autopilot {
             sick: BTreeSet::new(),
             unreached: Peers::new(),
             silent_since: BTreeMap::new(),
+            adoption: Adoption::default(),
+            lost: BTreeMap::new(),
+            learner: (String::new(), Instant(0)),
             flags: (BTreeSet::new(), Instant(0)),
             recovering: BTreeMap::new(),
             moved: BTreeMap::new(),
@@ -128,6 +139,43 @@ impl Autopilot {
         if self.flags.0 != flags {
             self.flags = (flags, now);
         }
+        self.adoption.observe(survey);
+        if let Some(Running { cluster, .. }) = informed {
+            self.observe_losses(now, survey, cluster);
+            self.observe_learner(now, survey, cluster, &signs.sick);
+        }
+    }
+
+    fn observe_losses(&mut self, now: Instant, survey: &Survey, cluster: &Cluster) {
+        self.lost.retain(|id, (url, _)| match cluster.members.get(id) {
+            Some(member) => is_lost(survey, *id, member),
+            None => cluster.voters().all(|(_, it)| !it.peer_urls.contains(url)),
+        });
+        for (id, member) in cluster.members.iter().filter(|(id, it)| is_lost(survey, **id, it)) {
+            let url = member.peer_urls.iter().find(|url| survey.reports.contains_key(*url));
+            self.lost.entry(*id).or_insert((url.expect("a process is there").clone(), now));
+        }
+    }
+
+    fn observe_learner(&mut self, now: Instant, survey: &Survey, cluster: &Cluster, sick: &Peers) {
+        let learner = cluster.members.values().find(|it| it.learner);
+        let advances = |url: &String| match survey.reports.get(url).map(|it| &it.stage) {
+            Some(MemberStage::Running(it)) => it.leader != NodeId::NONE && !sick.contains(url),
+            Some(MemberStage::Empty { is_fetching, .. }) => *is_fetching,
+            _ => false,
+        };
+        match learner.and_then(|it| it.peer_urls.first()) {
+            Some(url) if *url == self.learner.0 && !advances(url) => {}
+            Some(url) => self.learner = (url.clone(), now),
+            None => self.learner.1 = now,
+        }
+    }
+
+    /// Whether a cluster has a member without the autopilot, so that its operator changes the membership.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_manual(&self, cluster: &Cluster) -> bool {
+        self.adoption.plain_member(cluster).is_some()
     }
 
     /// Notes that the member with this URL has a new address.
@@ -148,12 +196,13 @@ impl Autopilot {
         let Some(Running { id, cluster, leader, .. }) = survey.own().running() else {
             return false;
         };
-        let decision = Decision { autopilot: self, me: *id, cluster, declaration, survey };
+        let decision = Decision { autopilot: self, now, me: *id, cluster, declaration, survey };
         let stays = |id| cluster.members.get(id).is_some_and(|it| declaration.includes(it));
         let is_known =
             |url| self.moved.get(url).is_none_or(|at| now.since(*at) >= ADDRESS_PATIENCE);
         decision.next_to_leave().is_some_and(|(leaving, _)| leaving == *id)
             && stays(leader)
+            && !self.is_manual(cluster)
             && declaration.peers.iter().any(is_known)
             && declaration.next(cluster.id, survey, false).is_none()
     }
@@ -187,19 +236,41 @@ impl Autopilot {
     ) -> Option<Step> {
         let me = survey.own().running().filter(|me| me.leader == me.id)?;
         let cluster = &me.cluster;
+        if self.is_manual(cluster) {
+            return self.assist(now, survey);
+        }
         let Some(declaration) = committed else {
             let present = DesiredMembership::of_members(cluster, &survey.own().declared);
             return Some(Step::Declare(present.next(cluster.id, survey, false).unwrap_or(present)));
         };
         let last_change = self.silent_since.values().copied().fold(self.flags.1, Instant::max);
         let has_waited = self.is_over(now, last_change, SILENCE_PATIENCE);
-        let decision = Decision { autopilot: self, me: me.id, cluster, declaration, survey };
-        if let Some(next) = decision.reassign_place(now) {
+        let decision = Decision { autopilot: self, now, me: me.id, cluster, declaration, survey };
+        if let Some(next) = decision.reassign_place() {
             return Some(Step::Declare(next));
         }
         let step = match declaration.next(cluster.id, survey, has_waited) {
             Some(next) => Step::Declare(next),
-            None => decision.step(now),
+            None => decision.step(),
+        };
+        decision.assert_safe(&step);
+        Some(step)
+    }
+
+    /// The next step of any member, while it has a leader and the cluster [is manual](Autopilot::is_manual). That
+    /// leader may lack the autopilot, so followers advise the operator too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn assist(&self, now: Instant, survey: &Survey) -> Option<Step> {
+        let Running { id, cluster, leader, .. } = survey.own().running()?;
+        let plain = self.adoption.plain_member(cluster).filter(|_| *leader != NodeId::NONE)?;
+        // The committed one is from before the operator's changes.
+        let declaration = &DesiredMembership::of_flags(cluster.id, survey);
+        let decision = Decision { autopilot: self, now, me: *id, cluster, declaration, survey };
+        let step = match decision.replace_lost() {
+            Some(step) if leader == id => step,
+            Some(_) => Step::Rest,
+            None => decision.advice(plain).map_or(Step::Rest, Step::Wait),
         };
         decision.assert_safe(&step);
         Some(step)
@@ -220,6 +291,7 @@ fn is_lost(survey: &Survey, id: NodeId, member: &Member) -> bool {
 /// What one decision rests on.
 struct Decision<'a> {
     autopilot: &'a Autopilot,
+    now: Instant,
     me: NodeId,
     cluster: &'a Cluster,
     declaration: &'a DesiredMembership,
@@ -227,14 +299,34 @@ struct Decision<'a> {
 }
 
 impl Decision<'_> {
-    fn step(&self, now: Instant) -> Step {
-        if !self.has_quorum_without(NodeId::NONE) {
-            return Step::Wait(Wait::Healthy);
+    fn step(&self) -> Step {
+        let change =
+            || self.remove_useless().or_else(|| self.grow(|_| true)).or_else(|| self.shrink());
+        let change = self.has_quorum_without(NodeId::NONE).then(change).flatten();
+        change.or_else(|| self.wait().map(Step::Wait)).unwrap_or(Step::Rest)
+    }
+
+    /// All that the autopilot changes in a manual cluster.
+    fn replace_lost(&self) -> Option<Step> {
+        let mut members = self.cluster.members.iter();
+        let lost = members.find(|(id, member)| self.needs_new_id(**id, member));
+        let is_vacated = |url: &String| self.autopilot.lost.values().any(|(it, _)| it == url);
+        lost.map(|(id, _)| Step::Remove(*id, Removal::Lost))
+            .or_else(|| self.grow(is_vacated))
+            .filter(|_| self.has_quorum_without(NodeId::NONE))
+    }
+
+    /// What the operator of a manual cluster can do. etcd adds no member while one is down, so those come first.
+    fn advice(&self, plain: &Member) -> Option<Wait> {
+        let members = || self.cluster.members.iter();
+        let unnamed = members().find(|(_, it)| !self.declaration.includes(it));
+        let removal = unnamed.map(|(id, _)| Step::Remove(*id, Removal::Undeclared));
+        match self.grow(|_| true).or(removal) {
+            Some(step) if members().all(|(id, _)| self.is_healthy(*id)) => {
+                Some(Wait::Adoption(plain.peer_urls.join(","), Box::new(step)))
+            }
+            _ => self.wait(),
         }
-        self.remove_useless(now)
-            .or_else(|| self.grow(now))
-            .or_else(|| self.shrink())
-            .unwrap_or_else(|| self.wait().map_or(Step::Rest, Step::Wait))
     }
 
     /// What holds for each step, whichever rule has chosen it and whatever peers report.
@@ -256,7 +348,10 @@ impl Decision<'_> {
                 assert!(declaration.peers.contains(url), "only declared members join");
                 assert!(self.learners().next().is_none(), "one member joins at a time");
             }
-            Step::Promote(id) => assert!(self.is_healthy(*id), "a new voter has caught up"),
+            Step::Promote(id) => {
+                assert!(self.is_healthy(*id), "a new voter has caught up");
+                assert!(self.is_named(&cluster.members[id]), "flags ask for each vote");
+            }
             Step::MoveLeader(id) => {
                 assert!(*id != me && self.is_healthy(*id), "a successor is healthy")
             }
@@ -265,8 +360,9 @@ impl Decision<'_> {
                 let is_wanted = declaration.includes(member) && !member.learner;
                 assert_ne!(*id, me, "a leader hands over before it leaves");
                 assert!(
-                    !is_wanted || is_lost(survey, *id, member),
-                    "a declared voter keeps its data"
+                    is_lost(survey, *id, member)
+                        || !is_wanted && !self.autopilot.is_manual(cluster),
+                    "a declared voter keeps its data, and in a manual cluster every member does"
                 );
                 assert!(self.has_quorum_without(*id), "a removal leaves a healthy quorum");
             }
@@ -275,7 +371,7 @@ impl Decision<'_> {
 
     /// Gives the place of a silent URL to a host whose own flags ask for that: to a member after `member update`, or
     /// to an empty host that replaces a dead one. The others may be unable to restart without losing the quorum.
-    fn reassign_place(&self, now: Instant) -> Option<DesiredMembership> {
+    fn reassign_place(&self) -> Option<DesiredMembership> {
         let Decision { cluster, declaration, survey, .. } = *self;
         let holder = |url| {
             cluster.members.iter().find(|(_, it)| it.peer_urls.contains(url)).map(|(id, _)| *id)
@@ -301,14 +397,18 @@ impl Decision<'_> {
                     let mut vacant = declaration.peers.difference(declared).filter(is_vacant);
                     vacant.find(|url| holder(url).is_none_or(|id| id == it.id))
                 }
-                MemberStage::Empty { .. } if declared.len() == declaration.peers.len() => {
+                MemberStage::Empty { has_served, .. }
+                    if declared.len() == declaration.peers.len() =>
+                {
                     let additions = || declared.difference(&declaration.peers);
                     // Each member that has left for a new URL still needs the place that it has vacated.
                     let renamed = additions().filter_map(holder).filter(has_left).count();
                     let spare = dropped.clone().filter(|url| holder(url).is_none()).nth(renamed);
                     // Any silent member may be on its way to a new URL of which nothing is known.
                     let is_known = |url| holder(url).is_some() || survey.reports.contains_key(url);
-                    let is_replaced = |id| self.is_dead(now, id) && additions().all(is_known);
+                    // A host that has held a member may be the one that the silent member has replaced.
+                    let is_replaced =
+                        |id| !has_served && self.is_dead(id) && additions().all(is_known);
                     spare.or_else(|| dropped.find(|url| holder(url).is_some_and(is_replaced)))
                 }
                 _ => None,
@@ -318,29 +418,28 @@ impl Decision<'_> {
     }
 
     /// Removes a member that is in no healthy quorum, so the others keep theirs.
-    fn remove_useless(&self, now: Instant) -> Option<Step> {
+    fn remove_useless(&self) -> Option<Step> {
         let others = self.cluster.members.iter().filter(|(id, _)| **id != self.me);
         let serves = |id| self.is_healthy(id) || self.autopilot.sick.contains(&id);
         let mut useless = others.filter(|(id, member)| member.learner || !serves(**id));
         useless.find_map(|(id, member)| {
-            let why = match self.declaration.includes(member) {
-                true => self.must_rejoin(now, *id, member).then_some(Removal::Lost)?,
-                false if !member.learner && !self.is_superseded(now, *id, member) => return None,
-                false => Removal::Undeclared,
+            let (is_due, why) = match self.declaration.includes(member) {
+                true => (self.needs_new_id(*id, member) || self.blocks_join(member), Removal::Lost),
+                false => (self.is_superseded(*id, member), Removal::Undeclared),
             };
-            Some(Step::Remove(*id, why))
+            is_due.then_some(Step::Remove(*id, why))
         })
     }
 
-    /// Whether the cluster can do without a voter that is neither desired nor healthy. Until others have all desired
+    /// Whether the cluster can do without a member that is neither desired nor healthy. Until others have all desired
     /// places, it may only be restarting: at a new URL, or because the change is being reverted.
-    fn is_superseded(&self, now: Instant, id: NodeId, member: &Member) -> bool {
+    fn is_superseded(&self, id: NodeId, member: &Member) -> bool {
         let occupant = |url| self.survey.reports.get(url).and_then(Report::running);
         let are_places_taken =
             self.unlisted().all(|url| occupant(url).is_some_and(|it| self.is_healthy(it.id)));
         is_lost(self.survey, id, member)
-            || self.is_complete()
-            || are_places_taken && (self.is_dead(now, id) || mutant!(LeavesBeforeSuccessor))
+            || self.may_leave(id) && (member.learner || self.is_complete())
+            || are_places_taken && (self.is_dead(id) || mutant!(LeavesBeforeSuccessor))
     }
 
     /// Whether it is settled who stays, and all of those vote.
@@ -350,46 +449,77 @@ impl Decision<'_> {
             && !self.declaration.is_disputed(self.cluster.id, self.survey)
     }
 
-    fn is_dead(&self, now: Instant, id: NodeId) -> bool {
-        let since = self.autopilot.silent_since.get(&id);
-        since.is_some_and(|since| self.autopilot.is_over(now, *since, SILENCE_PATIENCE))
+    /// A member that this process has never heard may lack the autopilot, and be silent only for a moment.
+    fn may_leave(&self, id: NodeId) -> bool {
+        self.autopilot.adoption.has_autopilot(id).is_some() || self.is_dead(id)
     }
 
-    fn must_rejoin(&self, now: Instant, id: NodeId, member: &Member) -> bool {
-        let is_lost = is_lost(self.survey, id, member);
-        if member.learner {
-            // A cluster takes one learner by default, and no write depends on a learner's copy.
-            return is_lost || self.is_dead(now, id) && self.add_learner(now).is_some();
-        }
+    fn is_dead(&self, id: NodeId) -> bool {
+        self.autopilot.silent_since.get(&id).is_some_and(|since| self.is_long_ago(*since))
+    }
+
+    fn is_long_ago(&self, time: Instant) -> bool {
+        self.autopilot.is_over(self.now, time, SILENCE_PATIENCE)
+    }
+
+    fn needs_new_id(&self, id: NodeId, member: &Member) -> bool {
+        let Some((_, since)) = self.autopilot.lost.get(&id) else { return false };
+        // After `member add`, the empty process is about to take that id, unless it runs an earlier release.
+        let is_added =
+            !has_served(member) && self.autopilot.adoption.has_autopilot(id) == Some(false);
         // Members of earlier releases repair themselves under their old ids.
         let stage = self.survey.at(member).map(|report| &report.stage);
         let is_fetching = matches!(stage, Some(MemberStage::Empty { is_fetching: true, .. }));
-        is_lost && !is_fetching && !mutant!(KeepsLostId)
+        is_lost(self.survey, id, member)
+            && (!is_added || self.is_long_ago(*since))
+            && (member.learner || !is_fetching && !mutant!(KeepsLostId))
     }
 
-    /// Takes one new member at a time from learner to voter.
-    fn grow(&self, now: Instant) -> Option<Step> {
+    /// A cluster takes one learner by default, and no write depends on a learner's copy.
+    fn blocks_join(&self, member: &Member) -> bool {
+        let (url, progress) = &self.autopilot.learner;
+        let is_stuck = member.peer_urls.contains(url) && self.is_long_ago(*progress);
+        member.learner
+            && (is_stuck || !self.is_named(member))
+            && self.add_learner(|_| true).is_some()
+    }
+
+    /// Takes one new member at a time from learner to voter, at the URLs that are `eligible`.
+    fn grow(&self, eligible: impl Fn(&String) -> bool) -> Option<Step> {
+        let is_ready = |id: &NodeId| {
+            let member = &self.cluster.members[id];
+            self.is_healthy(*id) && self.is_named(member) && member.peer_urls.iter().any(&eligible)
+        };
         match self.learners().next() {
-            Some(_) => self.learners().find(|id| self.is_healthy(*id)).map(Step::Promote),
-            None => self.add_learner(now),
+            Some(_) => self.learners().find(is_ready).map(Step::Promote),
+            None => self.add_learner(&eligible),
         }
     }
 
-    fn add_learner(&self, now: Instant) -> Option<Step> {
+    /// Whether any flags ask for a member. The desired membership may have it only because it was listed once.
+    fn is_named(&self, member: &Member) -> bool {
+        DesiredMembership::of_flags(self.cluster.id, self.survey).includes(member)
+    }
+
+    fn add_learner(&self, eligible: impl Fn(&String) -> bool) -> Option<Step> {
         // After `member update`, the URL that looks free is the place of a member that has yet to restart.
         let mut undesired = self.cluster.voters().filter(|(_, it)| !self.declaration.includes(it));
         if undesired
-            .any(|(id, _)| self.autopilot.silent_since.contains_key(&id) && !self.is_dead(now, id))
+            .any(|(id, _)| self.autopilot.silent_since.contains_key(&id) && !self.is_dead(id))
         {
             return None;
         }
-        self.unlisted().find_map(|url| match self.survey.reports.get(url)?.stage {
-            MemberStage::Empty { id, .. } => {
-                let is_free = !self.cluster.members.contains_key(&id);
-                is_free.then(|| Step::AddLearner(id, url.clone()))
+        let named = DesiredMembership::of_flags(self.cluster.id, self.survey).peers;
+        let urls = self.unlisted().filter(|url| named.contains(*url) && eligible(url));
+        let hosts = urls.filter_map(|url| match self.survey.reports.get(url)?.stage {
+            MemberStage::Empty { id, .. } if !self.cluster.members.contains_key(&id) => {
+                Some((id, url))
             }
-            MemberStage::Damaged | MemberStage::Recovering | MemberStage::Running(_) => None,
-        })
+            _ => None,
+        });
+        // Hosts take turns, so that one which cannot join keeps no other out.
+        let (id, url) = hosts.min_by_key(|(_, url)| **url <= self.autopilot.learner.0)?;
+        Some(Step::AddLearner(id, url.clone()))
     }
 
     /// Removes a voter that serves, once it has no clients.
@@ -398,10 +528,8 @@ impl Decision<'_> {
         if !self.declaration.includes(&self.cluster.members[&self.me]) {
             return self.staying().find(|id| self.is_healthy(*id)).map(Step::MoveLeader);
         }
-        // One without the autopilot would never send them away.
-        let has_clients = self.survey.at(member).is_some_and(|report| {
-            !report.declared.is_empty() && report.running().is_some_and(|it| !it.is_drained)
-        });
+        let has_clients =
+            self.survey.at(member).and_then(Report::running).is_some_and(|it| !it.is_drained);
         Some(match has_clients {
             true => Step::Wait(Wait::Drain(member.peer_urls.join(","))),
             false => Step::Remove(leaving, Removal::Undeclared),
@@ -414,7 +542,8 @@ impl Decision<'_> {
         let undeclared = self.cluster.voters().filter(|(_, it)| !self.declaration.includes(it));
         // The sick go first: a smaller cluster might need them for its quorum.
         let leaving = undeclared.min_by_key(|(id, _)| !self.autopilot.sick.contains(id));
-        leaving.filter(|_| self.is_complete() && healthy >= majority(self.staying().count()))
+        let is_safe = self.is_complete() && healthy >= majority(self.staying().count());
+        leaving.filter(|(id, _)| is_safe && self.may_leave(*id))
     }
 
     fn staying(&self) -> impl Iterator<Item = NodeId> {
@@ -435,7 +564,8 @@ impl Decision<'_> {
         // Silent URLs come last: a new host cannot find a leader that has yet to move to its listed URL.
         let missing = || unlisted.min_by_key(|(_, report)| report.is_none());
         let Some((url, report)) = absent.or_else(missing) else {
-            return self.declaration.pending(self.cluster.id, self.survey);
+            let moved = self.misplaced().cloned().map(Wait::Restart);
+            return moved.or_else(|| self.declaration.pending(self.cluster.id, self.survey));
         };
         Some(match report.map(|report| &report.stage) {
             None if self.autopilot.unreached.contains(&url) => Wait::Unreached(url),
@@ -449,12 +579,22 @@ impl Decision<'_> {
         })
     }
 
+    /// The URL of a member that serves, but would not start there again.
+    fn misplaced(&self) -> Option<&String> {
+        self.cluster.members.iter().find_map(|(id, member)| {
+            locate(self.survey, *id)
+                .map(|(url, _)| url)
+                .filter(|url| !member.peer_urls.contains(url))
+        })
+    }
+
     /// Whether the leader's flags ask for a smaller cluster without the member at these URLs.
     fn is_dropped(&self, urls: &str) -> bool {
         let declared = &self.survey.own().declared;
         let is_listed = |url| self.cluster.members.values().any(|it| it.peer_urls.contains(url));
         let is_growing = self.survey.reports.values().any(|it| it.declared.len() > declared.len());
         !is_growing
+            && !self.autopilot.is_manual(self.cluster)
             && declared.iter().all(is_listed)
             && !urls.split(',').any(|url| declared.contains(url))
     }

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::types::{Index, NodeId};
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -45,8 +46,7 @@ pub(super) fn is_at_listed_url(survey: &Survey) -> bool {
     };
     let lists_me = |it: &Running| it.lists_at(own.id, &survey.me);
     // A member without the autopilot does not tell how recent its list is.
-    let mut undated =
-        survey.fellows(own).filter(|(url, _)| survey.reports[*url].declared.is_empty());
+    let mut undated = survey.fellows(own).filter(|(url, _)| !survey.reports[*url].has_autopilot());
     lists_me(informed).or(lists_me(own)) != Some(false)
         || undated.any(|(_, it)| lists_me(it) == Some(true))
 }
@@ -74,7 +74,7 @@ pub(super) fn locate(survey: &Survey, id: NodeId) -> Option<(&String, &Running)>
 pub struct Relocation {
     /// The member.
     pub id: NodeId,
-    /// Where it answers.
+    /// Where it answers, or another spelling of that.
     pub url: String,
     /// The desired membership with the new URL, if it had only the old one. The same entry commits it.
     pub desired: Option<DesiredMembership>,
@@ -85,21 +85,33 @@ impl Relocation {
     #[must_use]
     pub fn next(survey: &Survey, desired: Option<&DesiredMembership>) -> Option<Relocation> {
         let members = &survey.own().running().filter(|me| me.leader == me.id)?.cluster.members;
-        members.iter().find_map(|(id, member)| {
+        let moved = members.iter().filter_map(|(id, member)| {
             let (url, found) = locate(survey, *id)?;
-            let is_taken = members.values().any(|it| it.peer_urls.contains(url));
             // After `member update` a member serves at its old URL until it restarts.
             let is_updated =
                 desired.is_some_and(|it| it.peers.contains(url) && !it.includes(member));
-            (found.leader != NodeId::NONE && !is_taken && !is_updated).then(|| Relocation {
-                id: *id,
-                url: url.clone(),
-                desired: desired
-                    .filter(|it| it.includes(member) && !it.peers.contains(url))
-                    .map(|it| it.replacing(&member.peer_urls, url)),
-            })
+            (found.leader != NodeId::NONE && !member.peer_urls.contains(url) && !is_updated)
+                .then(|| (*id, member, url.clone()))
+        });
+        // Of members that have exchanged URLs, one must first make room for the others.
+        let is_vacated = |url: &String| moved.clone().any(|(_, it, _)| it.peer_urls.contains(url));
+        let swapped = moved.clone().filter(|(_, _, url)| is_vacated(url));
+        let parked = swapped.filter_map(|(id, member, url)| Some((id, member, respelled(&url)?)));
+        let is_free = |url: &String| members.values().all(|it| !it.peer_urls.contains(url));
+        let (id, member, url) = moved.clone().chain(parked).find(|(_, _, url)| is_free(url))?;
+        let desired = desired.filter(|it| it.includes(member) && !it.peers.contains(&url));
+        Some(Relocation {
+            id,
+            desired: desired.map(|it| it.replacing(&member.peer_urls, &url)),
+            url,
         })
     }
+}
+
+/// Another URL for the same address. No two members may list the same text.
+fn respelled(url: &str) -> Option<String> {
+    let (host, port) = url.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok())?;
+    Some(format!("{host}:0{port}"))
 }
 
 /// Where raft dials its peers. The member list alone is not enough: it lags behind a move, and on a cloned volume
@@ -129,7 +141,7 @@ impl Routes {
         };
         self.present = survey.reports.iter().filter_map(place).collect();
         self.found.extend(self.present.clone());
-        self.present.retain(|_, url| !survey.reports[url].declared.is_empty());
+        self.present.retain(|_, url| survey.reports[url].has_autopilot());
     }
 
     /// Whether raft's messages from a sender with these URLs are a copy's, since its member answers elsewhere.

@@ -35,7 +35,8 @@ pub enum MemberStage {
     Running(Running),
 }
 
-/// A member that runs. One without the autopilot tells only its id and its cluster.
+/// A member that runs. One without the autopilot tells only its id, its cluster, and whether that has removed the
+/// member that asks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Running {
     /// Its id.
@@ -75,15 +76,20 @@ impl Report {
         }
     }
 
+    /// Whether its sender has the autopilot.
+    pub(crate) fn has_autopilot(&self) -> bool {
+        !self.declared.is_empty()
+    }
+
     /// Whether it runs, and its cluster may have a leader: one without the autopilot does not tell.
     #[must_use]
     pub fn may_be_led(&self) -> bool {
-        self.running().is_some_and(|it| it.leader != NodeId::NONE || self.declared.is_empty())
+        self.running().is_some_and(|it| it.leader != NodeId::NONE || !self.has_autopilot())
     }
 
     /// Whether it has a state, but has not started on it. Until then it reports no commit index.
     pub(super) fn is_waiting(&self) -> bool {
-        self.running().is_some_and(|it| it.commit == Index(0) && !self.declared.is_empty())
+        self.running().is_some_and(|it| it.commit == Index(0) && self.has_autopilot())
     }
 }
 
@@ -120,8 +126,8 @@ impl Survey {
     /// Whether the member at a URL says that it leads. One without the autopilot does if it is `presumed` to.
     pub(super) fn leads(&self, url: &str, presumed: NodeId) -> bool {
         let report = &self.reports[url];
-        let has_autopilot = !report.declared.is_empty();
-        report.running().is_some_and(|it| it.id == if has_autopilot { it.leader } else { presumed })
+        let leader = |it: &Running| if report.has_autopilot() { it.leader } else { presumed };
+        report.running().is_some_and(|it| it.id == leader(it))
     }
 
     /// A voter forgets a silent leader when it campaigns. A learner never does, so its leader counts only if

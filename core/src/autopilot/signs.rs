@@ -16,8 +16,6 @@ pub struct Signs {
     pub unreached: Peers,
     /// Where other deployments have answered.
     pub strangers: Peers,
-    /// The members without the autopilot that refuse this one as removed. Their reports cannot tell that.
-    pub removed_by: Peers,
     /// The members that do not count for the quorum.
     pub sick: Peers,
     /// The contests for its own URL that this member loses at its peers.

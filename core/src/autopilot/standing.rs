@@ -45,21 +45,17 @@ impl<'a> Standing<'a> {
             return Standing::Confirmed;
         }
         let Some(witness) = survey.knows_removed(own.id) else { return Standing::Undisputed };
-        let agrees = |report: &Report, it: &Running| match report.declared.is_empty() {
-            // Without the autopilot it tells only who is left.
-            true => it.cluster.id == own.cluster.id && !it.cluster.members.contains_key(&own.id),
-            false => {
-                [own.id, NodeId(own.cluster.id)].iter().any(|id| it.cluster.removed.contains(id))
-            }
+        let agrees = |it: &Running| {
+            [own.id, NodeId(own.cluster.id)].iter().any(|id| it.cluster.removed.contains(id))
         };
         let Some((url, leader)) = live_quorum(survey, agrees) else {
             return Standing::Disputed(witness);
         };
         // A quorum of one voter is only one peer's claim. As for a bootstrap, all members that could contradict it
-        // must have answered.
+        // must have answered, and only its flags tell who they are.
         let is_proven = |report: &Report| {
-            leader.cluster.voters().count() > 1
-                || report.declared.iter().all(|url| survey.reports.contains_key(url))
+            let have_answered = report.declared.iter().all(|url| survey.reports.contains_key(url));
+            leader.cluster.voters().count() > 1 || report.has_autopilot() && have_answered
         };
         // Up to version 0.3.0 a restore also removed its source, and left no mark that tells it from a recovery.
         let is_marked = |(_, it)| Descent::ALL.into_iter().any(|by| descends(it, own, by));
@@ -138,22 +134,18 @@ pub(crate) fn upholds_contradiction(survey: &Survey, accuser: NodeId) -> Option<
 
 /// Whether a live quorum can give a state to the member that has made the survey.
 pub(crate) fn has_replacement(survey: &Survey) -> bool {
-    live_quorum(survey, |_, _| true).is_some()
+    live_quorum(survey, |_| true).is_some()
 }
 
 /// A leader that answers, and is followed by a majority of voters that answer and agree. A member without the
 /// autopilot does not tell its leader, so it passes for either.
-fn live_quorum(
-    survey: &Survey,
-    agrees: impl Fn(&Report, &Running) -> bool,
-) -> Option<(&String, &Running)> {
+fn live_quorum(survey: &Survey, agrees: impl Fn(&Running) -> bool) -> Option<(&String, &Running)> {
     survey.running().filter(|(url, it)| survey.leads(url, it.id)).find(|(_, leader)| {
         let follows = |id: NodeId| {
             survey.running().any(|(url, it)| {
-                let report = &survey.reports[url];
                 (it.cluster.id, it.id) == (leader.cluster.id, id)
-                    && (it.leader == leader.id || report.declared.is_empty())
-                    && agrees(report, it)
+                    && (it.leader == leader.id || !survey.reports[url].has_autopilot())
+                    && agrees(it)
             })
         };
         let voters = || leader.cluster.voters();

@@ -3,8 +3,9 @@
 //! `leader`, `voter`, `learner` and `gone` (a voter that is silent) are listed, with the number of their place
 //! for an id. `lost` is a listed voter whose place has drawn a new id, `empty` an unlisted place, and `silent` an
 //! unlisted one that does not answer. More follows after a `+`; `=5` is the size that the place declares, and
-//! `=0` means that it runs without the autopilot.
+//! `=0` means that it runs without the autopilot. A `new` member runs under the id that it has drawn.
 
+mod adoption;
 mod advice;
 mod claims;
 mod desired;
@@ -39,10 +40,15 @@ fn survey(places: &str, me: u64, size: u64) -> Survey {
     let has = |words: &str, word: &str| words.split(['+', '=']).any(|one| one == word);
     let is_listed =
         |words| ["leader", "voter", "learner", "gone", "lost"].iter().any(|it| has(words, it));
+    let id = |place, words: &str| {
+        NodeId(if has(words, "added") || has(words, "new") { DRAWN + place } else { place })
+    };
     let member = |place, words| {
         let learner = has(words, "learner");
-        let id = if has(words, "added") { DRAWN + place } else { place };
-        (NodeId(id), Member { peer_urls: [url(place)].into(), learner, ..Member::default() })
+        let has_served = !has(words, "added") && !has(words, "unstarted");
+        let (peer_urls, client_urls) =
+            ([url(place)].into(), Vec::from_iter(has_served.then(|| url(place))));
+        (id(place, words), Member { peer_urls, client_urls, learner, ..Member::default() })
     };
     let listed = places.iter().filter(|(_, words)| is_listed(words));
     let members = listed.map(|(place, words)| member(*place, words)).collect();
@@ -61,7 +67,7 @@ fn survey(places: &str, me: u64, size: u64) -> Survey {
                 is_fetching: has(words, "fetching"),
             },
             _ => MemberStage::Running(Running {
-                id: NodeId(place),
+                id: id(place, words),
                 cluster: Cluster {
                     id: CLUSTER + u64::from(has(words, "foreign")),
                     ..cluster.clone()
@@ -86,7 +92,12 @@ fn a_member_without_a_state_founds_joins_or_is_repaired() {
         ("empty empty empty", 1, 3, "found 3"),
         ("empty empty empty", 2, 3, "waiting for m1 to bootstrap"),
         ("empty empty silent", 1, 3, "waiting for m3 to answer"),
-        ("empty empty empty=5", 1, 3, "waiting for m3 to be configured with the same 3"),
+        (
+            "empty empty empty=5",
+            1,
+            3,
+            "waiting for the same peers in all members' flags: m1 lists 3, and m3 5",
+        ),
         ("empty empty empty+copy", 1, 3, "waiting for m3, whose directory is a copy"),
         ("empty empty empty+fetching", 1, 3, "waiting for a quorum"),
         ("empty empty damaged", 1, 3, "waiting for a quorum"),
@@ -157,7 +168,11 @@ fn step(places: &str, size: u64, seconds: u64) -> String {
     autopilot.observe_with(Instant(0), &survey, &signs);
     autopilot.observe_with(now, &survey, &signs);
     let declaration = DesiredMembership { peers: peers(size), ..DesiredMembership::default() };
-    match autopilot.lead(now, &survey, Some(&declaration)).expect("it leads") {
+    in_words(autopilot.lead(now, &survey, Some(&declaration)).expect("it leads"))
+}
+
+fn in_words(step: Step) -> String {
+    match step {
         Step::Wait(wait) => wait.to_string(),
         Step::AddLearner(id, url) => format!("add {} at {url}", id.0),
         Step::Promote(id) => format!("promote {}", id.0),
@@ -172,28 +187,32 @@ fn the_leader_takes_one_step_that_keeps_the_quorum() {
         ("leader voter voter", 3, 0, "Rest"),
         ("leader empty empty", 3, 0, "add 102 at m2"),
         ("leader silent empty", 3, 0, "add 103 at m3"),
-        ("leader learner+added empty", 3, 99, "waiting for m2 to catch up"),
+        ("leader learner+added+fetching empty", 3, 99, "waiting for m2 to catch up"),
+        // A learner that lacks disk space does not fetch.
+        ("leader learner+added empty", 3, 59, "waiting for m2 to catch up"),
+        ("leader learner+added empty", 3, 60, "remove 102: Lost"),
+        ("leader learner+added silent", 3, 9999, "waiting for m2 to catch up"),
         ("leader learner+behind empty", 3, 99, "waiting for m2 to catch up"),
         ("leader learner empty", 3, 0, "promote 2"),
         ("leader learner+lost empty", 3, 0, "remove 2: Lost"),
         ("leader voter gone", 3, 9999, "waiting for m3 to answer"),
         ("leader voter voter+foreign", 3, 9999, "waiting for m3, which belongs to another cluster"),
         ("leader voter lost", 3, 0, "remove 3: Lost"),
-        ("leader voter+sick lost", 3, 9999, "waiting for a quorum of the voters"),
+        ("leader voter+sick lost", 3, 9999, "waiting for m2 to catch up"),
         ("leader voter voter gone lost", 5, 0, "remove 5: Lost"),
         ("leader voter lost+fetching", 3, 9999, "waiting for m3 to catch up"),
         ("leader voter voter voter voter", 3, 0, "waiting for m4 to drain its clients"),
         ("leader voter voter voter+drained voter", 3, 0, "remove 4: Undeclared"),
-        ("leader voter voter voter gone", 3, 0, "remove 5: Undeclared"),
+        ("leader voter voter voter gone", 3, 60, "remove 5: Undeclared"),
         // Its successor does not vote yet, so it may be restarting with its old flags.
         ("leader voter learner+added gone", 3, 59, "waiting for m4 to leave"),
         ("leader voter learner+added gone", 3, 60, "remove 4: Undeclared"),
         ("leader voter learner+added gone+calling", 3, 9999, "waiting for m4, which has called"),
         ("leader gone gone voter voter", 3, 0, "waiting for m2 to answer"),
-        ("leader gone voter+behind", 1, 0, "waiting for a quorum of the voters"),
+        ("leader gone voter+behind", 1, 0, "waiting for m2 to leave"),
         ("leader voter voter+sick", 3, 9999, "waiting for m3 to catch up"),
-        ("leader voter+sick voter+sick", 3, 9999, "waiting for a quorum of the voters"),
-        ("leader learner+sick empty", 3, 9999, "waiting for m2 to catch up"),
+        ("leader voter+sick voter+sick", 3, 9999, "waiting for m2 to catch up"),
+        ("leader learner+sick empty", 3, 60, "remove 2: Lost"),
         ("leader voter+drained voter+sick", 1, 0, "waiting for m3 to drain its clients"),
         ("leader voter voter=2", 3, 0, "waiting for the same peers"),
     ] {

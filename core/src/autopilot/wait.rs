@@ -1,6 +1,8 @@
 //! What a member waits for, and what an operator can do about it.
 
+use super::Step;
 use crate::types::NodeId;
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -11,13 +13,6 @@ use core::fmt;
 pub enum Wait {
     /// These members do not answer.
     Silent(Vec<String>),
-    /// A member does not declare what another one does.
-    Agreement {
-        /// The number of members that the other one declares.
-        size: usize,
-        /// The member that differs.
-        url: String,
-    },
     /// The member that founds the cluster is another one.
     Founder(String),
     /// Members that this one does not declare have not had the time to call.
@@ -42,8 +37,6 @@ pub enum Wait {
     Quorum,
     /// This member is making a new cluster of itself.
     Recovery(String),
-    /// There is a leader, but no quorum of voters has caught up.
-    Healthy,
     /// This member is behind.
     CatchUp(String),
     /// This member is to be removed, and still has clients.
@@ -76,9 +69,25 @@ pub enum Wait {
     Clone,
     /// This member is silent, and the flags drop it.
     Departure(String),
+    /// This member lacks the autopilot, so the step is left to the operator.
+    Adoption(String, Box<Step>),
+    /// This voter has called the member removed, and no longer answers.
+    Fenced(String),
+    /// A member does not declare what another one does.
+    #[deprecated(note = "members wait for `Rollout` or `Silent`")]
+    Agreement {
+        /// The number of members that the other one declares.
+        size: usize,
+        /// The member that differs.
+        url: String,
+    },
+    /// There is a leader, but no quorum of voters has caught up.
+    #[deprecated(note = "the leader names a member that is not healthy")]
+    Healthy,
 }
 
 impl fmt::Display for Wait {
+    #[allow(deprecated, reason = "programs can still make these values")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("waiting for ")?;
         match self {
@@ -87,11 +96,6 @@ impl fmt::Display for Wait {
                 "{} to answer: start etcd there, or on an empty host that replaces it in --autopilot-peers; if \
                  that host is not added, remove the dead member with `etcdctl member remove`",
                 urls.join(", ")
-            ),
-            Wait::Agreement { size, url } => write!(
-                f,
-                "{url} to be configured with the same {size} members: start it with the same \
-                 --autopilot-peers and --autopilot-size"
             ),
             Wait::Founder(url) => write!(f, "{url} to bootstrap the cluster: `etcdctl autopilot status` shows what it needs"),
             Wait::Callers => f.write_str("calls from an earlier cluster, before bootstrapping a new one: that takes seconds"),
@@ -144,10 +148,6 @@ impl fmt::Display for Wait {
             ),
             Wait::Election => f.write_str(
                 "the election of a leader: if none follows, let the members reach each other's peer URLs",
-            ),
-            Wait::Healthy => f.write_str(
-                "a quorum of the voters to be healthy and caught up: restart those that `etcdctl endpoint \
-                 health --cluster` keeps reporting",
             ),
             Wait::CatchUp(url) => write!(f, "{url} to catch up: if it does not, read its log and restart it"),
             Wait::Drain(url) => write!(
@@ -204,7 +204,8 @@ impl fmt::Display for Wait {
             Wait::Update(id, url) => write!(
                 f,
                 "the cluster to list the member at {url} under that URL: if it has moved, run `etcdctl member \
-                 update {id} --peer-urls={url}`; if it is a copy, empty the data directory there"
+                 update {id} --peer-urls={url}`, after updating any other member that is listed there to an unused \
+                 URL; if it is a copy, empty the data directory there"
             ),
             Wait::Confirmation(urls) => write!(
                 f,
@@ -223,6 +224,25 @@ impl fmt::Display for Wait {
                  the members of the unwanted one, move their files away, and start them on empty data \
                  directories; if they are gone for good, restart this member",
             ),
+            Wait::Adoption(url, step) => {
+                write!(f, "an operator, since {url} runs without the autopilot: start all members with the same \
+                           --autopilot-peers")?;
+                match &**step {
+                    Step::AddLearner(_, new) => {
+                        write!(f, ", or, if {new} is to join, run `etcdctl member add new --learner --peer-urls={new}`")
+                    }
+                    Step::Promote(id) => write!(f, ", or, if {id} is to vote, run `etcdctl member promote {id}`"),
+                    Step::Remove(id, _) => write!(f, ", or, if {id} is to leave, run `etcdctl member remove {id}`"),
+                    _ => Ok(()),
+                }
+            }
+            Wait::Fenced(url) => write!(
+                f,
+                "{url}, which has said that this member was removed: start it; only if its data is lost or unwanted, \
+                 run `etcdctl autopilot recover`, at another survivor if there is one"
+            ),
+            Wait::Agreement { size, url } => write!(f, "{url} to be configured with the same {size} members"),
+            Wait::Healthy => f.write_str("a quorum of the voters to be healthy and caught up"),
         }
     }
 }

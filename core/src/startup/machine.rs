@@ -18,8 +18,8 @@ use super::{
     StateSource, TRANSITIONS, Vacancy,
 };
 use crate::autopilot::{
-    self, Admission, Bootstrap, Fence, FenceWait, FenceWatch, MemberStage, Peers, QuarantineReason,
-    Report, Signs, Standing, Survey, admission, ahead_of_own_log, has_replacement, joins,
+    self, Admission, Bootstrap, Fence, FenceWatch, MemberStage, Peers, QuarantineReason, Report,
+    Signs, Standing, Survey, admission, ahead_of_own_log, has_replacement, joins,
     leader_lacks_autopilot, may_restore_copy, rival_at_start, upholds_contradiction,
     wait_for_place,
 };
@@ -369,7 +369,7 @@ impl StartMachine {
             (_, Some(_)) => self.retire(defect.or(Some(QuarantineReason::Replaced))),
             (Vetting, None) => {
                 let had_fence = self.fence.suspected().is_some();
-                self.fence.observe(survey, &self.signs);
+                self.fence.observe(survey);
                 self.vet(survey, has_listened);
                 // It may have withdrawn behind the fence. That ends unless the new plan repeats it.
                 if had_fence && self.phase != Ending {
@@ -450,7 +450,7 @@ impl StartMachine {
         self.wait_with_files(autopilot::Wait::Proof(witness));
     }
 
-    fn wait_behind(&mut self, fence: Fence, survey: &Survey, witness: &String) {
+    fn wait_behind(&mut self, fence: Fence, survey: &Survey, witness: &str) {
         if self.may_recover(survey) {
             return self.recover_from_files();
         }
@@ -459,10 +459,10 @@ impl StartMachine {
             let stage = self.fence.upheld().map(StartStage::Fenced);
             self.plan.extend(stage.filter(|it| *it != self.stage).map(Record));
         }
-        self.witness = Some(witness.clone());
-        let wait = fence.wait(survey, witness);
+        self.witness = Some(witness.into());
+        let wait = fence.wait(survey, witness.into());
         // If the voter is lost, a recovery is the way out. Peers refuse one while they count this member for a quorum.
-        self.plan.push_back(Withdraw(matches!(wait, FenceWait::Voter(_))));
+        self.plan.push_back(Withdraw(matches!(wait, autopilot::Wait::Fenced(_))));
         self.wait_with_files(wait);
     }
 

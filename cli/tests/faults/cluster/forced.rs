@@ -5,7 +5,7 @@ use keel_testing::autopilot::Places;
 use keel_testing::{block_on, files};
 
 const OLD: [usize; 2] = [1, 2];
-const FENCED: &str = "has removed this member";
+const FENCED: &str = "which belongs to another cluster";
 
 /// Leaves the first member as a cluster of one, without the autopilot.
 async fn force() -> Places {

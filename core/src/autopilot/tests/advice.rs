@@ -6,10 +6,14 @@ use crate::archive::ArchiveLabel;
 use crate::startup::{ArchivedCluster, ArchivedSpan, BackupPlace, RestoreRequest, RestoreWait};
 use alloc::collections::BTreeMap;
 
-/// Pairs a value of each variant with its story. It does not compile if one is missing.
+/// Pairs a value of each variant with its story. It does not compile if one is missing, unless it is listed after a `;`.
 macro_rules! stories {
-    ($kind:ident: $($variant:ident $(($($value:expr),*))? $({$($field:tt)*})? => $story:expr,)*) => {{
-        let _is_exhaustive = |wait: $kind| match wait { $($kind::$variant { .. } => ()),* };
+    ($kind:ident: $($variant:ident $(($($value:expr),*))? $({$($field:tt)*})? => $story:expr,)* $(; $($other:ident),*)?) => {{
+        #[allow(deprecated, reason = "nobody waits for those")]
+        let _is_exhaustive = |wait: $kind| match wait {
+            $($kind::$variant { .. } => (),)*
+            $($($kind::$other { .. } => ()),*)?
+        };
         [$(($kind::$variant $(($($value),*))? $({$($field)*})?.to_string(), $story)),*]
     }};
 }
@@ -70,8 +74,6 @@ fn by_id(places: [u64; 3]) -> Vec<String> {
 fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
     follow_all(stories! { Wait:
         Silent([url(3)].into()) => "| start 1 2 | start etcd there | start 3",
-        Agreement { size: 3, url: url(3) } =>
-            "| start 1 2, --peers 1 3, start 3 | the same --autopilot-peers | --peers 1 2 3, start 3",
         Founder(url(1)) => "shop | start 1 2 3 | autopilot status | --restore, start 1",
         Callers => "| start 2 3; start 1 | takes seconds |",
         SameId(url(3)) => "| start 1 2; copy 2 3, start 3 | empty it | wipe 3, start 3",
@@ -86,7 +88,6 @@ fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
         Recovery(url(1)) =>
             "| start 1 2 3; wipe 3, cut; hang-in-recovery 1 | restart the members that are left
              | wipe 1, heal, start 1 2 3; recover 2",
-        Healthy => "| start 1 2 3; sicken 2 3 | restart those | start 2 3",
         CatchUp(url(3)) => "| start 1 2 3; sicken 3 | restart it | start 3",
         Drain(url(3)) => "| start 1 2 3; --peers 1 2, start 3; start 2; start 1 | takes a minute |",
         Foreign(url(4)) =>
@@ -120,6 +121,9 @@ fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
         Confirmation(by_id([4, 5, 6])) =>
             "| start 1 2 3; copy 1 4, copy 2 5, copy 3 6, stop 1 2 3, --peers 4 5 6, start 4 5 6
              | recover --moved | recover 4",
+        // Nobody waits for the first two any more. The others need members without the autopilot, so real processes
+        // and the checker follow their advice.
+        ; Agreement, Healthy, Adoption, Fenced
     });
 }
 

@@ -65,11 +65,43 @@ fn the_leader_outwaits_silent_members_only_where_they_block_a_change() {
 }
 
 #[test]
+fn only_a_url_that_some_flags_name_gets_a_vote() {
+    // The desired membership has four members, as the list once had.
+    for (places, expected) in [
+        ("leader=3 voter=3 voter=2 learner=3", "waiting for the same peers"),
+        ("leader=3 voter=3 voter=2 learner=4", "promote 4"),
+        ("leader=3 voter=3 voter=2 empty=3", "waiting for m4"),
+        ("leader=3 voter=2 empty=3 learner=3", "remove 4: Lost"),
+    ] {
+        let decided = step(places, 4, 0);
+        assert!(decided.starts_with(expected), "{places}: {decided}");
+    }
+}
+
+#[test]
+fn a_learner_that_has_given_way_joins_last() {
+    let mut autopilot = Autopilot::new(Duration::from_secs(1));
+    autopilot.observe(Instant(0), &survey("leader learner+added empty", 1, 3));
+    let survey = survey("leader empty empty", 1, 3);
+    autopilot.observe(Instant(0), &survey);
+    let step = autopilot.lead(Instant(0), &survey, Some(&of_size(3)));
+    assert_eq!(step, Some(Step::AddLearner(NodeId(DRAWN + 3), url(3))));
+}
+
+#[test]
 fn no_mix_of_members_makes_the_leader_break_its_invariants() {
-    let kinds =
-        ["voter", "voter+drained", "voter+sick+drained", "gone", "lost", "learner", "empty"];
+    let kinds = [
+        "voter",
+        "voter=0",
+        "voter+drained",
+        "voter+sick+drained",
+        "gone",
+        "lost",
+        "learner",
+        "empty",
+    ];
     for number in 0..kinds.len().pow(3) {
-        let others = [1, 7, 49].map(|digit| kinds[number / digit % 7]).join(" ");
+        let others = [1, 8, 64].map(|digit| kinds[number / digit % 8]).join(" ");
         for size in 1..=4 {
             let decided = step(&format!("leader {others}"), size, 99);
             assert!(decided != "Rest" || !others.contains("gone"), "{others}");

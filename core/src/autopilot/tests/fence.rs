@@ -6,8 +6,8 @@ const ME: NodeId = NodeId(1);
 
 /// A survey with further words. `forced` has removed all other members, `evicts` only the first, and `lags` lacks that
 /// one without having removed it. `moved` answers at another URL, and `other` under another id.
-fn heard(places: &str) -> (Survey, Signs) {
-    let (mut survey, mut signs) = (survey(places, 1, 3), Signs::default());
+fn heard(places: &str) -> Survey {
+    let mut survey = survey(places, 1, 3);
     for (place, words) in (1..).zip(places.split(' ')) {
         let has = |word| words.split(['+', '=']).any(|one| one == word);
         if !["forced", "evicts", "lags"].into_iter().any(has) {
@@ -21,17 +21,13 @@ fn heard(places: &str) -> (Survey, Signs) {
         if has("other") {
             it.id = NodeId(DRAWN);
         }
-        match (has("lags"), has("0")) {
-            (true, _) => {}
-            (false, true) => signs.removed_by.extend([url(place)]),
-            (false, false) => it.cluster.removed.extend([ME]),
-        }
+        it.cluster.removed.extend((!has("lags")).then_some(ME));
         if has("moved") {
             let report = survey.reports.remove(&url(place)).expect("it answers");
             survey.reports.insert(url(9), report);
         }
     }
-    (survey, signs)
+    survey
 }
 
 #[test]
@@ -57,8 +53,8 @@ fn a_listed_voter_fences_a_member_by_repeating_its_word_until_it_retracts() {
         ("voter leader voter+forced+foreign, voter leader voter+forced+foreign", None),
     ] {
         let mut watch = FenceWatch::default();
-        for (survey, signs) in surveys.split(", ").map(heard) {
-            watch.observe(&survey, &signs);
+        for survey in surveys.split(", ").map(heard) {
+            watch.observe(&survey);
         }
         assert_eq!(watch.upheld(), expected, "{surveys}");
     }
@@ -73,29 +69,29 @@ fn a_listed_voter_fences_a_member_by_repeating_its_word_until_it_retracts() {
         // The operator has dropped that voter meanwhile.
         ("voter leader", true),
     ] {
-        let (survey, signs) = heard(places);
+        let survey = heard(places);
         let mut watch = FenceWatch::behind(Fence { by: NodeId(3), has_forked: true });
-        watch.observe(&survey, &signs);
+        watch.observe(&survey);
         assert_eq!(watch.suspected().is_none(), is_lifted, "{places}");
     }
 }
 
 #[test]
 fn files_behind_a_fence_never_run_and_those_of_a_fork_stay_in_place() {
-    let voter = url(3);
     for (places, has_forked, expected) in [
         ("voter voter voter+forced", false, None),
         ("voter leader+evicts voter+evicts", false, None),
-        ("voter gone voter+forced", false, Some(FenceWait::Proof(&voter))),
-        ("voter leader voter+forced", false, Some(FenceWait::Proof(&voter))),
-        ("voter voter voter+forced=0", false, Some(FenceWait::Operator(&voter))),
-        ("voter voter voter+forced", true, Some(FenceWait::Operator(&voter))),
-        ("voter leader gone", false, Some(FenceWait::Voter(&voter))),
-        ("voter voter lost", true, Some(FenceWait::Voter(&voter))),
+        ("voter leader+evicts=0 voter+evicts=0", false, None),
+        ("voter gone voter+forced", false, Some(Wait::Proof(url(3)))),
+        ("voter leader voter+forced", false, Some(Wait::Proof(url(3)))),
+        ("voter voter voter+forced=0", false, Some(Wait::Foreign(url(3)))),
+        ("voter voter voter+forced", true, Some(Wait::Foreign(url(3)))),
+        ("voter leader gone", false, Some(Wait::Fenced(url(3)))),
+        ("voter voter lost", true, Some(Wait::Fenced(url(3)))),
     ] {
-        let ((survey, _), fence) = (heard(places), Fence { by: NodeId(3), has_forked });
+        let (survey, fence) = (heard(places), Fence { by: NodeId(3), has_forked });
         let wait = match fence.standing(&survey) {
-            Standing::Disputed(peer) => Some(fence.wait(&survey, peer)),
+            Standing::Disputed(peer) => Some(fence.wait(&survey, peer.clone())),
             Standing::Removed(_) => None,
             other => panic!("{places}: {other:?}"),
         };

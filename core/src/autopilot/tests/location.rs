@@ -154,6 +154,40 @@ fn the_leader_lists_a_member_where_it_runs_but_not_its_copy() {
 }
 
 #[test]
+fn members_that_have_exchanged_urls_are_listed_where_they_run() {
+    let at = |place: u64| format!("m{place}:2380");
+    for (ids, changes) in [([1, 3, 2], 3), ([2, 3, 1], 4)] {
+        let listed = (1..=3).flat_map(|id| successor(NodeId(id), &at(id))).collect();
+        let mut cluster = Cluster { id: CLUSTER, members: listed, ..Cluster::default() };
+        let flags =
+            DesiredMembership { peers: (1..=3).map(at).collect(), ..DesiredMembership::default() };
+        let mut committed = flags.clone();
+        for left in (0..=changes).rev() {
+            let report = |id| {
+                let (id, leader, cluster) = (NodeId(id), NodeId(ids[0]), cluster.clone());
+                let running =
+                    Running { id, cluster, leader, commit: Index(1), ..Running::default() };
+                Report { declared: flags.peers.clone(), stage: MemberStage::Running(running) }
+            };
+            let survey =
+                Survey { me: at(1), reports: (1..=3).map(at).zip(ids.map(report)).collect() };
+            let mut autopilot = Autopilot::new(Duration::from_secs(1));
+            autopilot.observe(Instant(0), &survey);
+            let step = autopilot.lead(Instant(0), &survey, Some(&committed));
+            assert_eq!(step == Some(Step::Rest), left == 0, "{ids:?}, {left} left: {step:?}");
+            let next = Relocation::next(&survey, Some(&committed));
+            assert_eq!(next.is_none(), left == 0, "{ids:?}, {left} left");
+            if let Some(Relocation { id, url, desired }) = next {
+                assert!(cluster.members.values().all(|it| !it.peer_urls.contains(&url)), "{url}");
+                cluster.members.extend(successor(id, &url));
+                committed = desired.unwrap_or(committed);
+            }
+        }
+        assert_eq!(committed, flags);
+    }
+}
+
+#[test]
 fn a_member_update_is_neither_undone_nor_a_reason_to_leave() {
     for (places, wait) in [
         ("leader+moved voter voter", Wait::Restart(url(1))),
@@ -175,6 +209,7 @@ fn one_hosts_flags_take_only_a_vacant_or_dead_place() {
         ("leader voter gone empty", 59, false),
         ("leader voter gone empty", 60, true),
         ("leader voter voter empty", 9999, false),
+        ("leader voter gone empty+served", 9999, false),
     ] {
         let (mut survey, wish) = (survey(places, 1, 3), desired([1, 2, 4]));
         survey.reports.get_mut(&url(4)).expect("it answers").declared = wish.peers.clone();

@@ -3,7 +3,7 @@
 use super::PeerHost;
 use super::process_mark::{ProcessMark, claim};
 use super::quarantine::Copies;
-use super::report::{ContestJson, REPORT_PATH, ReportJson};
+use super::report::{ContestJson, REPORT_PATH, Remarks, ReportJson};
 use super::survey::ask;
 use crate::Handle;
 use crate::api::{RequestBody, page_response};
@@ -279,18 +279,12 @@ impl Exchange {
     fn give_report(self: Rc<Self>, headers: &HeaderMap, from: Option<IpAddr>) -> Response<Body> {
         let asker = [headers::sender_id(headers), headers::cluster(headers).map(NodeId)];
         let asker = asker.map(|id| id.unwrap_or(NodeId::NONE));
-        let mut report = ReportJson::new(
-            self.url.clone(),
-            self.activity(),
-            self.sickness(),
-            self.report(),
-            asker,
-        )
-        .with_settings(self.settings.get());
-        report.set_deployment(&self.deployment);
-        report.quarantine.clone_from(&self.copies.statuses.borrow());
-        report.unreached = self.unreached();
-        report.contest = Rc::clone(&self).hear_call(headers, asker, from).map(ContestJson::from);
+        let mut remarks = Remarks::new(&self.deployment, self.settings.get());
+        (remarks.activity, remarks.sickness) = (self.activity(), self.sickness());
+        remarks.quarantine.clone_from(&self.copies.statuses.borrow());
+        remarks.unreached = self.unreached();
+        remarks.contest = Rc::clone(&self).hear_call(headers, asker, from).map(ContestJson::from);
+        let report = ReportJson::new(self.url.clone(), self.report(), remarks, asker);
         let body = serde_json::to_string(&report).expect("strings and numbers always become JSON");
         let mut response = page_response(StatusCode::OK, "application/json", body);
         self.mark.get().write(response.headers_mut());

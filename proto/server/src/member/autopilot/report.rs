@@ -13,20 +13,25 @@ use std::net::IpAddr;
 /// The path at which a member gives its report.
 pub(super) const REPORT_PATH: &str = "/autopilot/report";
 
-/// A report, with what only operators need of it.
+/// A report, with what else its sender says.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ReportJson {
     /// The peer URL of the member: an old address may lead to another one.
-    pub(super) url: String,
-    pub(super) activity: String,
-    /// The name of the cause for which it cannot help to commit. Earlier releases send none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) sickness: Option<String>,
+    url: String,
     declared: Peers,
     stage: StageJson,
-    /// Earlier releases send none.
+    #[serde(flatten)]
+    remarks: Remarks,
+}
+
+/// What a member says besides its report. Earlier releases send only some of it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Remarks {
+    pub(super) activity: String,
+    /// The name of the cause for which it cannot help to commit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) sickness: Option<String>,
     settings: Option<SettingsJson>,
-    /// Earlier releases send none of the rest.
     #[serde(default)]
     deployment: Option<DeploymentJson>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -95,15 +100,31 @@ struct RunningJson {
     is_drained: bool,
 }
 
+impl Remarks {
+    pub(super) fn new(deployment: &Deployment, settings: MemberSettings) -> Remarks {
+        let (name, is_named) = (deployment.name().into(), deployment.is_named());
+        let MemberSettings { requests_auth, rollback } = settings;
+        Remarks {
+            deployment: Some(DeploymentJson { name, is_named }),
+            settings: Some(SettingsJson { requests_auth, rollback }),
+            ..Remarks::default()
+        }
+    }
+
+    pub(super) fn deployment(&self) -> Option<Deployment> {
+        let DeploymentJson { name, is_named } = self.deployment.as_ref()?;
+        Some(if *is_named { Deployment::named(name) } else { Deployment::unnamed(name) })
+    }
+
+    pub(super) fn settings(&self) -> Option<MemberSettings> {
+        let SettingsJson { requests_auth, rollback } = self.settings?;
+        Some(MemberSettings { requests_auth, rollback })
+    }
+}
+
 impl ReportJson {
     /// A report for a member with these ids: its own, and its cluster's.
-    pub(super) fn new(
-        url: String,
-        activity: String,
-        sickness: Option<String>,
-        report: Report,
-        asker: [NodeId; 2],
-    ) -> ReportJson {
+    pub(super) fn new(url: String, report: Report, remarks: Remarks, asker: [NodeId; 2]) -> Self {
         let stage = match report.stage {
             MemberStage::Empty { id, has_served, is_fetching } => {
                 StageJson::Empty { id: id.0, has_served, is_fetching }
@@ -127,42 +148,13 @@ impl ReportJson {
                 is_drained: it.is_drained,
             }),
         };
-        ReportJson {
-            url,
-            activity,
-            sickness,
-            declared: report.declared,
-            stage,
-            settings: None,
-            deployment: None,
-            quarantine: Vec::new(),
-            unreached: Peers::new(),
-            contest: None,
-        }
+        ReportJson { url, declared: report.declared, stage, remarks }
     }
 
-    pub(super) fn set_deployment(&mut self, it: &Deployment) {
-        self.deployment = Some(DeploymentJson { name: it.name().into(), is_named: it.is_named() });
-    }
-
-    pub(super) fn deployment(&self) -> Option<Deployment> {
-        let DeploymentJson { name, is_named } = self.deployment.as_ref()?;
-        Some(if *is_named { Deployment::named(name) } else { Deployment::unnamed(name) })
-    }
-
-    pub(super) fn with_settings(self, settings: MemberSettings) -> ReportJson {
-        let MemberSettings { requests_auth, rollback } = settings;
-        ReportJson { settings: Some(SettingsJson { requests_auth, rollback }), ..self }
-    }
-
-    pub(super) fn settings(&self) -> Option<MemberSettings> {
-        let SettingsJson { requests_auth, rollback } = self.settings?;
-        Some(MemberSettings { requests_auth, rollback })
-    }
-
-    /// The report; `None` if its list of members is invalid.
-    pub(super) fn report(self) -> Option<Report> {
-        let stage = match self.stage {
+    /// `None` unless the body is a valid report of the member at this URL.
+    pub(super) fn parse(body: &[u8], url: &str) -> Option<(Report, Remarks)> {
+        let json = serde_json::from_slice::<ReportJson>(body).ok().filter(|it| it.url == url)?;
+        let stage = match json.stage {
             StageJson::Empty { id, has_served, is_fetching } => {
                 MemberStage::Empty { id: NodeId(id), has_served, is_fetching }
             }
@@ -184,6 +176,6 @@ impl ReportJson {
                 is_drained: it.is_drained,
             }),
         };
-        Some(Report { declared: self.declared, stage })
+        Some((Report { declared: json.declared, stage }, json.remarks))
     }
 }

@@ -116,36 +116,25 @@ impl Pilot {
         let survey = self.survey(desired.as_ref()).await;
         let standing = self.recovery.judge(&survey);
         self.exchange.is_replaced.set(matches!(standing, Standing::Replaced(_)));
-        self.fence.observe(&survey, &self.surveyor.signs);
+        self.fence.observe(&survey);
         let fence = self.fence.upheld();
         self.exchange.fence.set(fence);
         let (revision, status) = handle.revision_and_status();
         // A majority that has only started beside its recovery has no writes that the operator has not given up.
         let has_written = *self.first_revision.get_or_insert(revision) < revision;
         let keeps_files = has_written || survey.knows_removed(status.id).is_none();
-        let peer = match standing {
-            Standing::Confirmed | Standing::Undisputed => match must_yield(&survey) {
-                Some(peer) => {
-                    self.exchange.has_yielded.set(keeps_files);
-                    peer
-                }
-                None => match self.surveyor.signs.twin(status.id).filter(|it| it.is_proven) {
-                    Some(twin) => &twin.url,
-                    None => match fence.and_then(|it| it.url(&survey)) {
-                        Some(voter) => voter,
-                        None => return Some(survey),
-                    },
-                },
-            },
-            Standing::Contested(peer) => {
-                self.exchange.has_yielded.set(keeps_files);
-                peer
-            }
+        let (rival, witness) = match standing {
+            Standing::Confirmed | Standing::Undisputed => (must_yield(&survey), None),
+            Standing::Contested(peer) => (Some(peer), None),
             Standing::Disputed(peer)
             | Standing::Removed(peer)
             | Standing::Replaced(peer)
-            | Standing::Copied(peer) => peer,
+            | Standing::Copied(peer) => (None, Some(peer)),
         };
+        self.exchange.has_yielded.set(rival.is_some() && keeps_files);
+        let twin = self.surveyor.signs.twin(status.id).filter(|it| it.is_proven).map(|it| &it.url);
+        let voter = fence.and_then(|it| it.url(&survey));
+        let Some(peer) = rival.or(witness).or(twin).or(voter) else { return Some(survey) };
         let fields = [("reported-by", peer.as_str().into())];
         self.logger
             .warn("restarting: a peer says that this member no longer belongs here", &fields);
@@ -155,8 +144,12 @@ impl Pilot {
 
     async fn act(&self, handle: &Handle, survey: &Survey) {
         let (view, now) = (handle.latest(), self.host.time().now());
-        let (cluster, committed) = (&*view.cluster, view.desired_membership());
-        if let Some(Relocation { id, url, desired }) = Relocation::next(survey, committed) {
+        let (cluster, is_manual) = (&*view.cluster, self.autopilot.is_manual(&view.cluster));
+        // An operator's changes have made it obsolete, and a relocation could undo one.
+        let committed = view.desired_membership().filter(|_| !is_manual);
+        if !is_manual
+            && let Some(Relocation { id, url, desired }) = Relocation::next(survey, committed)
+        {
             let activity = format!("listing member {id} at {url}");
             let change = update(handle, cluster, id, Some(url), desired);
             return self.attempt(handle, survey, committed, activity, change).await;
@@ -164,7 +157,11 @@ impl Pilot {
         let is_led = survey.own().running().is_some_and(|it| it.leader != NodeId::NONE);
         let contest = self.exchange.claims.borrow().open_contest(now).map(|it| it.wait());
         let conflict = contest.or_else(|| rival_to_report(survey).cloned().map(Wait::Foreign));
-        let step = match (self.autopilot.lead(now, survey, committed), conflict) {
+        let step = match is_manual {
+            true => self.autopilot.assist(now, survey),
+            false => self.autopilot.lead(now, survey, committed),
+        };
+        let step = match (step, conflict) {
             (None | Some(Step::Rest | Step::Wait(_)), Some(conflict)) => Step::Wait(conflict),
             (Some(step), _) => step,
             (None, None) if is_led => Step::Rest,
@@ -232,7 +229,10 @@ fn describe(step: &Step, cluster: &Cluster) -> String {
             format!("removing {}, which is not in the desired membership", url(id))
         }
         Step::Remove(id, Removal::Lost) if cluster.members[id].learner => {
-            format!("removing the learner {}, which is down or has lost its data", url(id))
+            format!(
+                "removing the learner {}, which makes no progress or has lost its data",
+                url(id)
+            )
         }
         Step::Remove(id, Removal::Lost) => {
             format!("replacing {}, which has lost its data", url(id))
@@ -326,11 +326,12 @@ impl PilotEnd {
         if self.exchange.is_replaced.get() {
             return self.retire(disk, QuarantineReason::Replaced, last);
         }
-        if self.exchange.has_yielded.get() {
-            return record(disk, StartStage::Yielded);
-        }
         if let Some(fence) = self.exchange.fence.get() {
             return record(disk, StartStage::Fenced(fence));
+        }
+        // A restart ends this wait, so it must not hide a fence.
+        if self.exchange.has_yielded.get() {
+            return record(disk, StartStage::Yielded);
         }
         if self.exchange.must_recover.get() {
             let at = self.exchange.host.time().unix().as_secs();

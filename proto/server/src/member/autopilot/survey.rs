@@ -1,7 +1,7 @@
 //! Asks the other members for their reports, all at once.
 
 use super::process_mark::{ProcessMark, claim};
-use super::report::{REPORT_PATH, ReportJson};
+use super::report::{REPORT_PATH, Remarks, ReportJson};
 use super::{Exchange, PeerHost};
 use crate::member::links::member_list::{LIST_MAX, ask_on};
 use crate::peer::headers::{self, PeerIdentity};
@@ -10,8 +10,8 @@ use futures_util::future::join_all;
 use http::{HeaderMap, Method, StatusCode};
 use keel_core::NodeId;
 use keel_core::autopilot::{
-    ClaimStage, Contest, Deployment, DesiredMembership, MemberSettings, MemberStage, PeerSettings,
-    Peers, Report, Running, Signs, Survey,
+    ClaimStage, Contest, DesiredMembership, MemberStage, PeerSettings, Peers, Report, Running,
+    Signs, Survey,
 };
 use keel_core::members::Member;
 use keel_host::http1::{Connection, read_response_body};
@@ -42,16 +42,8 @@ pub(super) struct Surveyor {
 /// What a member answers.
 pub(super) struct SurveyAnswer {
     report: Report,
-    activity: String,
-    sickness: Option<String>,
-    settings: Option<MemberSettings>,
-    deployment: Option<Deployment>,
-    copies: Vec<CopyStatus>,
-    unreached: Peers,
-    contest: Option<Contest>,
+    remarks: Remarks,
     mark: Option<ProcessMark>,
-    /// Whether it lacks the autopilot, and refuses the member that has asked as removed.
-    refuses_as_removed: bool,
 }
 
 impl SurveyAnswer {
@@ -72,14 +64,18 @@ impl SurveyAnswer {
             _ if self.report.declared.is_empty() => Ok(self),
             _ => Err(io::Error::other(format!(
                 "the process there does not count, and is {}",
-                self.activity
+                self.remarks.activity
             ))),
         }
     }
 
     pub(super) fn is_from_stranger(&self, exchange: &Exchange, url: &String) -> bool {
         let own = (&exchange.url, &exchange.report());
-        exchange.deployment.is_stranger(own, (url, &self.report), self.deployment.as_ref())
+        exchange.deployment.is_stranger(
+            own,
+            (url, &self.report),
+            self.remarks.deployment().as_ref(),
+        )
     }
 }
 
@@ -131,32 +127,16 @@ impl Surveyor {
         for (url, connection, answer) in answers.into_iter().flatten() {
             match answer {
                 Ok(answer) if answer.is_from_stranger(&exchange, &url) => {
-                    let name = answer.deployment.map(|it| format!(": {:?}", it.name()));
+                    let name = answer.remarks.deployment().map(|it| format!(": {:?}", it.name()));
                     let why =
                         format!("another deployment answers there{}", name.unwrap_or_default());
                     exchange.forget_stranger(&url);
                     self.activities.insert(url.clone(), why);
                     self.signs.note_stranger(survey.own(), url, &answer.report);
                 }
-                Ok(SurveyAnswer {
-                    report,
-                    activity,
-                    sickness,
-                    copies,
-                    settings,
-                    unreached,
-                    contest,
-                    refuses_as_removed,
-                    ..
-                }) => {
-                    self.signs.removed_by.extend(refuses_as_removed.then(|| url.clone()));
-                    self.signs.callers.extend(unreached);
-                    self.signs.contests.extend(contest);
-                    self.copies.extend(copies.into_iter().filter(|copy| copy.url == url));
-                    self.settings.0.extend(settings.map(|it| (url.clone(), it)));
-                    self.sicknesses.extend(sickness.map(|it| (url.clone(), it)));
+                Ok(SurveyAnswer { report, remarks, .. }) => {
                     self.connections.extend(connection.map(|it| (url.clone(), it)));
-                    self.activities.insert(url.clone(), activity);
+                    self.note_remarks(&url, remarks);
                     survey.reports.insert(url, report);
                 }
                 Err(why) => drop(self.activities.insert(url, format!("no answer: {why}"))),
@@ -178,6 +158,15 @@ impl Surveyor {
             .flat_map(|it| it.cluster.members.values().cloned())
             .collect();
         survey
+    }
+
+    fn note_remarks(&mut self, url: &String, remarks: Remarks) {
+        self.settings.0.extend(remarks.settings().map(|it| (url.clone(), it)));
+        self.signs.callers.extend(remarks.unreached);
+        self.signs.contests.extend(remarks.contest.map(Contest::from));
+        self.copies.extend(remarks.quarantine.into_iter().filter(|copy| copy.url == *url));
+        self.sicknesses.extend(remarks.sickness.map(|it| (url.clone(), it)));
+        self.activities.insert(url.clone(), remarks.activity);
     }
 
     /// All others that are declared or listed, or have called.
@@ -241,73 +230,50 @@ pub(super) async fn ask(
     let (status, mark) = (response.status(), ProcessMark::read(response.headers()));
     let body = read_response_body(response, LIST_MAX).await?;
     let answer = match status {
-        StatusCode::NOT_FOUND => match ask_without_autopilot(connection, url).await {
-            Some(report) => Some(SurveyAnswer {
-                refuses_as_removed: refuses_as_removed(connection, &headers, &report).await?,
-                report,
-                activity: String::new(),
-                sickness: None,
-                settings: None,
-                deployment: None,
-                copies: Vec::new(),
-                unreached: Peers::new(),
-                contest: None,
-                mark,
-            }),
-            None => None,
-        },
-        _ => parse(&body, url, mark),
+        StatusCode::NOT_FOUND => {
+            let report = ask_without_autopilot(connection, url, &headers).await?;
+            report.map(|report| (report, Remarks::default()))
+        }
+        _ => ReportJson::parse(&body, url),
     };
-    answer.ok_or_else(|| io::Error::other("what answers there is not a member with this peer URL"))
+    answer
+        .map(|(report, remarks)| SurveyAnswer { report, remarks, mark })
+        .ok_or_else(|| io::Error::other("what answers there is not a member with this peer URL"))
 }
 
-fn parse(body: &[u8], url: &str, mark: Option<ProcessMark>) -> Option<SurveyAnswer> {
-    let json = serde_json::from_slice::<ReportJson>(body).ok().filter(|json| json.url == url)?;
-    let (activity, sickness) = (json.activity.clone(), json.sickness.clone());
-    let (deployment, copies) = (json.deployment(), json.quarantine.clone());
-    Some(SurveyAnswer {
-        settings: json.settings(),
-        unreached: json.unreached.clone(),
-        contest: json.contest.clone().map(Contest::from),
-        mark,
-        refuses_as_removed: false,
-        report: json.report()?,
-        activity,
-        sickness,
-        deployment,
-        copies,
-    })
-}
-
-/// What etcd's list of members tells.
-async fn ask_without_autopilot(connection: &mut Connection, url: &str) -> Option<Report> {
-    let cluster = ask_on(connection).await?.list?;
-    let (&id, _) =
-        cluster.members.iter().find(|(_, it)| it.peer_urls.iter().any(|it| it == url))?;
+/// What etcd tells the sender of these headers.
+async fn ask_without_autopilot(
+    connection: &mut Connection,
+    url: &str,
+    asker: &HeaderMap,
+) -> io::Result<Option<Report>> {
+    let Some(mut cluster) = ask_on(connection).await.and_then(|it| it.list) else {
+        return Ok(None);
+    };
+    let own = cluster.members.iter().find(|(_, it)| it.peer_urls.iter().any(|it| it == url));
+    let Some((&id, _)) = own else { return Ok(None) };
+    if let Some(member) = headers::sender_id(asker).filter(|it| !cluster.members.contains_key(it))
+        && headers::cluster(asker) == Some(cluster.id)
+        && refuses_as_removed(connection, cluster.id, member).await?
+    {
+        cluster.removed.insert(member);
+    }
     let stage = MemberStage::Running(Running { id, cluster, ..Running::default() });
-    Some(Report { declared: Peers::new(), stage })
+    Ok(Some(Report { declared: Peers::new(), stage }))
 }
 
-/// Whether a member without the autopilot has removed the sender of these headers. Its list cannot tell: it also lacks
-/// a member whose addition it has not applied yet. etcd says so only when it refuses a stream.
+/// Whether a peer without the autopilot has removed a member. Its list cannot tell: it also lacks a member whose addition
+/// it has not applied yet. etcd says so only when it refuses a stream.
 async fn refuses_as_removed(
     connection: &mut Connection,
-    asker: &HeaderMap,
-    report: &Report,
+    cluster: u64,
+    member: NodeId,
 ) -> io::Result<bool> {
-    let (Some(member), Some(Running { cluster, .. })) =
-        (headers::sender_id(asker), report.running())
-    else {
-        return Ok(false);
-    };
-    if headers::cluster(asker) != Some(cluster.id) || cluster.members.contains_key(&member) {
-        return Ok(false);
-    }
     // Without a receiver the request opens no stream, and without URLs it introduces nobody.
-    let asker = PeerIdentity { cluster: cluster.id, member, peer_urls: [].into() };
+    let asker = PeerIdentity { cluster, member, peer_urls: [].into() };
     let (path, headers) = (Channel::Messages.path(member), asker.request_headers(NodeId::NONE));
     let response = connection.send(Method::GET, &path, headers, Body::empty()).await?;
-    let is_removed = headers::proves_removal(&response, cluster.id);
+    let is_removed = headers::proves_removal(&response, cluster);
     read_response_body(response, LIST_MAX).await?;
     Ok(is_removed)
 }
