@@ -3,7 +3,7 @@
 //! Cluster ids change with each restore and recovery, and whatever is stored in the state travels with its copies.
 //! So the identity is a name in the flags: it outlives all volumes, and a copy elsewhere has another.
 
-use super::{Report, Running};
+use super::{MemberStage, Report, Running};
 use alloc::string::String;
 
 /// The identity of a deployment.
@@ -65,7 +65,12 @@ impl Deployment {
         // Raft counts on a listed member anyway, so a rolling restart can set or change the name.
         let is_listed =
             !has_moved && fellows.is_some_and(|(own, it)| own.lists_at(it.id, url) == Some(true));
-        if is_listed || mutant!(StrangerCounts) {
+        // A plain cluster of one has no name and no second URL, and takes in nobody without `member add`.
+        let is_asked_to_grow = matches!(own.stage, MemberStage::Empty { .. })
+            && own.declared.contains(url)
+            && !report.has_autopilot()
+            && listed(report).eq([url]);
+        if is_listed || is_asked_to_grow || mutant!(StrangerCounts) {
             return false;
         }
         // A cluster of one moves unconfirmed, so its word does not count against its original.

@@ -8,6 +8,7 @@
 use super::{
     ClaimStage, DesiredMembership, MemberStage, Peers, Report, Running, Signs, Survey, Wait,
 };
+use crate::startup::has_served;
 use crate::types::{Index, NodeId};
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -119,7 +120,7 @@ fn respelled(url: &str) -> Option<String> {
 #[derive(Clone, Debug, Default)]
 pub struct Routes {
     declared: Peers,
-    /// Where members have last answered.
+    /// Where members have last answered, or are about to start.
     found: BTreeMap<NodeId, String>,
     /// The same for those that have answered the last survey with the autopilot.
     present: BTreeMap<NodeId, String>,
@@ -131,6 +132,13 @@ impl Routes {
         self.declared.clone_from(&survey.own().declared);
         let informed = survey.best_informed();
         self.found.retain(|id, _| informed.is_some_and(|it| it.cluster.members.contains_key(id)));
+        // After `member add`, a plain member cannot tell who it is until raft has reached it.
+        let members = informed
+            .filter(|_| is_at_listed_url(survey))
+            .into_iter()
+            .flat_map(|it| &it.cluster.members);
+        let added = members.filter(|(_, it)| !has_served(it));
+        self.found.extend(added.filter_map(|(id, it)| Some((*id, it.peer_urls.first()?.clone()))));
         let place = |(url, report): (&String, &Report)| match &report.stage {
             MemberStage::Empty { id, .. } => Some((*id, url.clone())),
             MemberStage::Running(it) => {

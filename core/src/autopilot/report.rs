@@ -158,14 +158,15 @@ impl Survey {
     }
 
     /// The URL of the member of whose volume the one that has asked has a copy. One that runs does not yield to one that
-    /// only waits, since it may have voted after a confirmed move.
+    /// only waits, since it may have voted after a confirmed move. The id of one without the autopilot is only a guess.
     #[must_use]
     pub fn original(&self) -> Option<&String> {
         let (own, informed) = (self.own().running()?, self.best_informed()?);
         let is_listed = |url| informed.lists_at(own.id, url) == Some(true);
-        let counts = |url| self.own().is_waiting() || !self.reports[url].is_waiting();
+        let counts =
+            |it: &Report| it.has_autopilot() && (self.own().is_waiting() || !it.is_waiting());
         let mut twins = self.fellows(own).filter(|(_, it)| it.id == own.id).map(|(url, _)| url);
-        twins.find(|url| is_listed(url) && !is_listed(&self.me) && counts(*url))
+        twins.find(|url| is_listed(url) && !is_listed(&self.me) && counts(&self.reports[*url]))
     }
 
     /// The member that knows most about the cluster of the one that has asked. For one without a state that is

@@ -76,6 +76,8 @@ fn a_copy_that_starts_yields_to_an_original_that_starts() {
     let mut survey = survey("voter+starting copy+starting", 2, 2);
     running_at(&mut survey, 2).id = NodeId(1);
     assert_eq!(survey.original(), Some(&url(1)));
+    survey.reports.get_mut(&url(1)).expect("it answers").declared.clear();
+    assert_eq!(survey.original(), None, "the volumes may have been swapped");
 }
 
 #[test]
@@ -270,6 +272,17 @@ fn raft_dials_only_urls_that_are_declared_or_have_answered() {
             Vec::from_iter(dialled.map(url)),
             "{id}"
         );
+    }
+}
+
+#[test]
+fn raft_dials_an_added_member_unless_the_list_may_be_a_clones() {
+    for (places, is_dialled) in
+        [("leader gone+unstarted", true), ("voter+moved gone+unstarted", false)]
+    {
+        let mut routes = Routes::default();
+        routes.observe(&after_move(places, 1, 1));
+        assert_eq!(routes.urls(NodeId(2), &[url(2)]) == [url(2)], is_dialled, "{places}");
     }
 }
 

@@ -19,6 +19,8 @@ fn a_stranger_has_another_name_or_shares_no_other_url() {
         ("leader voter voter+foreign", Some(&other), &[1, 2, 3], true),
         ("leader voter voter+foreign", Some(&ours), &[1, 2, 3], false),
         ("lost leader voter", None, &[], false),
+        ("empty leader", None, &[], false),
+        ("empty leader", Some(&unnamed), &[2], true),
         ("leader voter voter empty", Some(&ours), &[1, 2, 3, 4], false),
         ("leader voter voter empty", Some(&unnamed), &[4], true),
         ("leader voter voter clone", Some(&unnamed), &[4, 5, 6], true),
