@@ -3,7 +3,8 @@
 use super::Site;
 use super::judge::{SPLIT_MAX, require};
 use super::layout::Flags;
-use super::steps::machine;
+use super::steps::{LONG_WAIT, machine};
+use crate::drivers::world::commands::MemberCommand;
 use crate::judge::invariants::losses::check_nothing_lost;
 use crate::language::Action;
 use crate::machine::member::name;
@@ -58,6 +59,7 @@ impl Site<'_> {
     /// Nobody has to adopt the autopilot to get what etcd gives: a majority serves, and an added member joins. A
     /// member that may repair itself does so, too, whatever it has met before.
     fn go_on_with_these_flags(&mut self) -> Result<(), Violation> {
+        self.let_the_autopilot_lead()?;
         let since = self.now();
         let is_complete = |site: &Self| {
             let running = site.layout.select(|it| it.is_ours() && it.is_on);
@@ -79,6 +81,22 @@ impl Site<'_> {
         self.advise_until(("waits", "the join of an empty member"), false, |site| {
             joining.iter().all(|at| site.status(*at).is_some())
         })
+    }
+
+    /// Any election may give the lead to a member whose flags leave out one without the autopilot, and its operator
+    /// may take longer than a leader waits.
+    fn let_the_autopilot_lead(&mut self) -> Result<(), Violation> {
+        let (members, machines) = (self.members(), &self.layout.machines);
+        let leaves_out = |at: &usize| {
+            let is_left_out = |other: &usize| {
+                !machines[*other].has_autopilot() && !self.is_among(*other, machines[*at].peers)
+            };
+            machines[*at].has_autopilot() && members.iter().any(is_left_out)
+        };
+        let candidate = members.iter().copied().find(leaves_out).and_then(|at| self.status(at));
+        let Some((leader, candidate)) = self.leader().zip(candidate) else { return Ok(()) };
+        self.order(leader, MemberCommand::MoveLeader(candidate.id));
+        self.run_until(self.now().after(LONG_WAIT))
     }
 
     /// The machines that run at a listed URL, and have no files but those of that member.

@@ -31,28 +31,30 @@ impl Layout {
         ]
     }
 
-    /// A host dies for good, all hosts boot, or a name leads to a fellow member.
+    /// All hosts boot, or one dies for good.
     fn outages(&self) -> Vec<OperatorStep> {
         let ours = self.ours();
         let mut steps = vec![[to_each(&ours, PowerOff), to_each(&ours, Start)].concat()];
         let off = self.select(|it| !it.is_on);
         steps.extend((off.len() > 1).then(|| to_each(&off, Start)));
-        for (at, next) in self.each_with_next() {
-            steps.push(vec![Destroy(machine(at))]);
-            steps.push(vec![RedirectDns(machine(at), machine(next))]);
-        }
+        steps.extend(self.each_with_next().into_iter().map(|(at, _)| vec![Destroy(machine(at))]));
         steps
     }
 
-    /// A volume is lost, or two are attached to each other's hosts after a power cut.
+    /// A volume is lost, also while its host's name leads to a fellow member, as when pods exchange addresses. Or two
+    /// volumes are attached to each other's hosts after a power cut.
     fn lost_volumes(&self) -> Vec<OperatorStep> {
         let ours = self.ours();
-        let wipes = ours.iter().map(|at| vec![WipeDisk(machine(*at)), Start(machine(*at))]);
+        let wipe = |at| vec![WipeDisk(machine(at)), Start(machine(at))];
+        let misnamed = self
+            .each_with_next()
+            .into_iter()
+            .map(|(at, next)| [vec![RedirectDns(machine(at), machine(next))], wipe(at)].concat());
         let swaps = self.each_with_next().into_iter().map(|(at, next)| {
             let swap = vec![SwapDisks(machine(at), machine(next))];
             [to_each(&ours, PowerOff), swap, to_each(&ours, Start)].concat()
         });
-        wipes.chain(swaps).collect()
+        ours.iter().copied().map(wipe).chain(misnamed).chain(swaps).collect()
     }
 
     fn adoptions(&self) -> Vec<OperatorStep> {
