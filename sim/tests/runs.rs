@@ -41,11 +41,16 @@ const SEEDS: [(&str, u64, u64, SeedCheck); 8] = [
 ];
 
 /// The searches of all sequences of primitive steps.
-const CHECKS: [(&str, &[&str]); 4] = [
+const CHECKS: [(&str, &[&str]); 9] = [
     ("serving", &["--depth=2"]),
     ("serving_unnamed", &["--depth=1", "--unnamed"]),
     ("empty", &["--depth=1", "--empty"]),
     ("empty_unnamed", &["--depth=2", "--empty", "--unnamed"]),
+    ("manual_adopted", &["--depth=1", "--manual=adopted"]),
+    ("manual_plain", &["--depth=1", "--manual=plain", "--unnamed"]),
+    ("manual_mixed", &["--depth=1", "--manual=mixed"]),
+    ("manual_single", &["--depth=1", "--manual=single"]),
+    ("manual_plain_single", &["--depth=1", "--manual=plain-single"]),
 ];
 
 /// Of how many scenarios on turmoil's network one is in the sample.
