@@ -262,7 +262,17 @@ impl Site<'_> {
             listed.is_some_and(|it| !it.peer_urls.contains(&self.url_of(*at)))
                 && !self.is_needless_copy(*at)
         })?;
-        self.world.send_update(leader, self.records.volumes[moved].id()?, self.url_of(moved));
+        // A member that is listed there gets an unused URL first.
+        let (id, to) = match self.entry_at(moved) {
+            Some((other, _)) => {
+                let is_unused = |at: &usize| {
+                    !self.layout.machines[*at].is_deployed && self.entry_at(*at).is_none()
+                };
+                (other, (0..self.layout.machines.len()).find(is_unused)?)
+            }
+            None => (self.records.volumes[moved].id()?, moved),
+        };
+        self.world.send_update(leader, id, self.url_of(to));
         Some(())
     }
 

@@ -1,6 +1,7 @@
 //! Checks the invariants after each step of the simulation, and notes when the operator breaks an assumption.
 
 use super::Site;
+use super::layout::Flags;
 use super::records::{Acknowledgement, Assumption, ClusterHistory, VolumeRecord};
 use crate::drivers::world::machine::Machine;
 use crate::judge::invariants::autopilot::machine_at;
@@ -124,11 +125,11 @@ impl Site<'_> {
         if volume.id() != Some(id) && self.records.ran_until.contains_key(&id) {
             let entry = self.records.clusters[&cluster].newest.cluster.members.get(&id);
             let is_unseen = entry.is_some_and(|it| it.client_urls.is_empty());
-            require(
-                is_unseen && self.records.added.contains(&self.url_of(at)),
-                "one-voter",
-                || format!("{} is given the id {id}, which has run on another volume", name(at)),
-            )?;
+            let joins_as_in_etcd = self.layout.machines[at].flags == Flags::Plain
+                || self.records.added.contains(&self.url_of(at));
+            require(is_unseen && joins_as_in_etcd, "one-voter", || {
+                format!("{} is given the id {id}, which has run on another volume", name(at))
+            })?;
             self.records.broken = Some(Assumption::NewMemberKeepsVolume);
         }
         let is_twin =
@@ -245,7 +246,8 @@ impl Site<'_> {
                 self.on_removal(*id, host, view)?;
             }
         }
-        view.cluster.voters().try_for_each(|(_, voter)| {
+        let had_vote = |id| before.cluster.voters().any(|(it, _)| it == id);
+        view.cluster.voters().filter(|(id, _)| !had_vote(*id)).try_for_each(|(_, voter)| {
             let url = &voter.peer_urls[0];
             require(self.records.may_vote.contains(url), "consent", || {
                 format!("{url} gets a vote, for which no flags and no command have asked")
