@@ -240,7 +240,8 @@ impl Site<'_> {
             let holders = Vec::from_iter(self.layout.ours().into_iter().filter(|it| holds(*it)));
             matches!(holders[..], [it] if self.entry_at(it).is_some_and(|(other, _)| other != id))
         };
-        let is_place_taken = self.entry_at(at).is_some_and(|(id, _)| !is_elsewhere(id));
+        let is_place_taken =
+            !self.has_last_data(at) && self.entry_at(at).is_some_and(|(id, _)| !is_elsewhere(id));
         volume.member.is_some()
             && !self.records.listed(volume).is_some_and(is_listed_here)
             && (!self.records.is_intact(at) || has_twin || is_place_taken)
