@@ -163,8 +163,8 @@ impl fmt::Display for Wait {
             Wait::Proof(url) => write!(
                 f,
                 "a quorum to confirm what {url} says: that this member was removed or its cluster \
-                 replaced; start the other members, or restart this one if that peer is \
-                 permanently lost"
+                 replaced; start the other members, and leave those that are gone for good out of \
+                 --autopilot-peers; restart this one if that peer is permanently lost"
             ),
             Wait::Survivor(url) => write!(
                 f,
