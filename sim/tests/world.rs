@@ -270,15 +270,12 @@ fn a_panic_in_any_task_of_an_application_fails_its_test() {
 }
 
 #[test]
-fn a_repair_that_lacks_room_fetches_the_state_again_only_when_it_has_more() {
+fn a_repair_that_lacks_room_waits_until_it_has_more() {
     let lines = "level world\nminiature 1\nrun 16s\nat 3s wipe-disk n2\nat 3s limit-disk n2 16KiB\n\
                  at 4s start n2\nat 12s free-disk n2\n";
     let report = Scenario::parse(lines).expect("it is valid").run();
     let events = report.event_log.join("\n");
     assert_eq!(report.violation, None);
-    assert_eq!(events.matches("n2 has fetched a state in vain").count(), 1, "{events}");
-    assert!(
-        events.contains("n2 took the others' state") && !events.contains("n2 ends"),
-        "{events}"
-    );
+    assert_eq!(events.matches("n2 waits for disk space").count(), 1, "{events}");
+    assert!(events.contains("n2 joins under a new id") && !events.contains("n2 ends"), "{events}");
 }

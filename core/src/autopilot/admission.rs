@@ -6,11 +6,10 @@
 //! the present one began to ask. So nobody whom it hears to be empty can have joined that one's cluster, or be
 //! about to.
 //!
-//! A voter that has lost its files comes back under a new id. Its old machine may boot again with those files, and
-//! only the removal of the old id keeps that from voting beside its replacement. A leader without the autopilot
-//! removes nobody, so under such a leader the member proposes both changes itself.
+//! A member that has lost its files comes back under a new id, as `startup/join.rs` explains.
 
 use super::location::locate;
+use super::standing::has_replacement;
 use super::{MemberStage, Report, Survey, Wait, wait_for_leader};
 use crate::members::{Cluster, Member};
 use crate::startup::{Evidence, Past, has_served};
@@ -26,7 +25,7 @@ pub enum Admission {
     Wait(Wait),
     /// Its id was removed or taken before it could be used: it draws another one.
     DrawId,
-    /// The cluster lists its id: it copies the state of a member that knows so.
+    /// The cluster lists its id: it joins with an empty log, and learns its peers from a member that knows so.
     Join {
         /// That member's peer URL.
         from: String,
@@ -35,9 +34,9 @@ pub enum Admission {
         /// The cluster's id.
         cluster: u64,
     },
-    /// The cluster has a voter at its URL, and a leader that does not replace it: the member does that itself.
+    /// The cluster has another member at its URL, and a leader that does not replace it: the member does that itself.
     Repair {
-        /// The voter's id.
+        /// That member's id.
         id: NodeId,
         /// The cluster.
         cluster: Cluster,
@@ -86,7 +85,7 @@ pub fn admission(id: NodeId, survey: &Survey, may_found_alone: bool) -> Admissio
     if is_taken || clashes_unlisted(id, survey) || survey.knows_removed(id).is_some() {
         return Admission::DrawId;
     }
-    let join = joins(id, survey).into_iter().next();
+    let join = join(id, survey);
     let decided = match (Evidence::of_survey(survey, join.is_some()).past(), join) {
         (Past::New, Some(join)) => Ok(join),
         (Past::Wiped, _) => rejoin(survey),
@@ -113,21 +112,20 @@ fn clashes_unlisted(id: NodeId, survey: &Survey) -> bool {
     listed().all(|it| it != id) && listed().chain(drawn).any(|it| share_request_ids(id, it))
 }
 
-/// A join from each member that lists this id, the best source first.
-pub(crate) fn joins(id: NodeId, survey: &Survey) -> Vec<Admission> {
-    let mut sources = Vec::from_iter(survey.running().filter(|(url, it)| {
-        it.cluster.members.contains_key(&id) && !survey.reports[*url].declared.is_empty()
-    }));
-    // One without a leader may still be starting, and the leader has enough to do.
-    sources.sort_by_key(|(_, it)| (it.leader != NodeId::NONE, it.leader != it.id, it.applied));
-    let sources = sources.into_iter().rev();
-    sources
-        .map(|(url, it)| Admission::Join {
-            from: url.clone(),
-            source: it.id,
-            cluster: it.cluster.id,
-        })
-        .collect()
+fn join(id: NodeId, survey: &Survey) -> Option<Admission> {
+    let sources = survey.running().filter(|(_, it)| it.cluster.members.contains_key(&id));
+    let (url, source) = sources.max_by_key(|(_, it)| it.applied)?;
+    Some(Admission::Join { from: url.clone(), source: source.id, cluster: source.cluster.id })
+}
+
+/// Whether no cluster will send anything to a member that has joined under this id, and still has an empty log.
+#[doc(hidden)]
+#[must_use]
+pub fn is_abandoned(id: NodeId, survey: &Survey) -> bool {
+    let have_all_answered =
+        survey.own().declared.iter().all(|url| survey.reports.contains_key(url));
+    survey.knows_removed(id).is_some()
+        || join(id, survey).is_none() && (have_all_answered || has_replacement(survey))
 }
 
 fn rejoin(survey: &Survey) -> Result<Admission, Wait> {
@@ -137,9 +135,9 @@ fn rejoin(survey: &Survey) -> Result<Admission, Wait> {
     }
     let cluster =
         &led().max_by_key(|it| it.applied).ok_or_else(|| wait_for_leader(survey))?.cluster;
-    let mine = cluster.voters().find(|(_, member)| member.peer_urls.contains(&survey.me));
+    let mine = cluster.members.iter().find(|(_, member)| member.peer_urls.contains(&survey.me));
     // One that has moved away from here has lost nothing.
-    let Some((id, _)) = mine.filter(|(id, _)| locate(survey, *id).is_none()) else {
+    let Some((&id, _)) = mine.filter(|(id, _)| locate(survey, **id).is_none()) else {
         let is_declared = survey.own().declared.contains(&survey.me);
         return Err(if is_declared { Wait::Admission } else { Wait::Undeclared });
     };
@@ -174,10 +172,8 @@ fn bootstrap(survey: &Survey, may_found_alone: bool) -> Result<Bootstrap, Wait> 
             return Err(Wait::Rollout(sides.map(|(url, flags)| (url.clone(), flags.len()))));
         }
         let member = Member { peer_urls: Vec::from([url.clone()]), ..Member::default() };
-        // Such as copies of one empty volume.
-        if bootstrap.members.insert(id, member).is_some() {
-            return Err(Wait::SameId(url.clone()));
-        }
+        // Of copies of one empty volume, all but the first find their id taken, and join later under another.
+        bootstrap.members.entry(id).or_insert(member);
     }
     match declared.first() {
         Some(first) if *first != survey.me => Err(Wait::Founder(first.clone())),

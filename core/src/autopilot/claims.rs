@@ -70,6 +70,8 @@ struct HeardClaim {
     first: Instant,
     /// When it was last heard, the newest time first.
     times: [Instant; 3],
+    /// Whether it has answered while it ran. From then on it keeps its connections.
+    has_answered: bool,
 }
 
 impl Claims {
@@ -96,10 +98,12 @@ impl Claims {
     pub fn hear(&mut self, now: Instant, claim: Claim) -> Option<Contest> {
         // Of two that come at the same instant, the first has already been told that it holds the URL.
         let first = self.heard.iter().map(|it| Instant(it.first.0 + 1)).fold(now, Instant::max);
-        let mut heard = HeardClaim { claim, first, times: [now; 3] };
+        let has_answered = claim.address.is_none() && claim.stage == ClaimStage::Running;
+        let mut heard = HeardClaim { claim, first, times: [now; 3], has_answered };
         if let Some(at) = self.heard.iter().position(|it| it.claim.is_of_same_process(&heard.claim))
         {
-            let HeardClaim { claim, first, times } = self.heard.remove(at);
+            let HeardClaim { claim, first, times, has_answered } = self.heard.remove(at);
+            heard.has_answered |= has_answered;
             heard.claim.address = heard.claim.address.or(claim.address);
             (heard.first, heard.times) = (first, [now, times[0], times[1]]);
         }
@@ -110,6 +114,14 @@ impl Claims {
         let contest = self.lost_by(now, &heard);
         self.heard.push(heard);
         contest
+    }
+
+    /// The process that answered at a URL has closed the connection, as one does that ends. So its successor at another
+    /// address need not wait for its silence. If it lives, its next call or answer renews its claim.
+    pub fn on_hang_up(&mut self, url: &str) {
+        for heard in self.heard.iter_mut().filter(|it| it.has_answered && it.claim.url == url) {
+            heard.claim.stage = ClaimStage::Withdrawn;
+        }
     }
 
     /// A contest of two machines that both still run, for the status.

@@ -148,7 +148,7 @@ impl CopyLabel {
         own.applied >= index && holders.count() >= majority(size.max(health.voters))
     }
 
-    /// The label after a known owner has rejoined with a state at this index. `None` if that state is behind the files:
+    /// The label after a known owner has rejoined a cluster at this commit index. `None` if that is behind the files:
     /// the owner may have served a restored cluster from another volume, and a restore begins the indexes anew.
     #[must_use]
     pub fn after_repair(self, owner: LogOwner, id: NodeId, index: Index) -> Option<CopyLabel> {
@@ -177,6 +177,8 @@ impl CopyLabel {
     /// The index at which a cluster has every acknowledged write of the copy.
     fn covered_at(&self, cluster: u64) -> Option<Index> {
         match self.reason {
+            // Its member has joined, and was sent nothing.
+            QuarantineReason::Removed if self.last.1 == Index(0) => Some(Index(0)),
             QuarantineReason::Removed | QuarantineReason::Outdated => {
                 (cluster == self.cluster).then_some(self.last.1)
             }

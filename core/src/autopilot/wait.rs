@@ -17,8 +17,6 @@ pub enum Wait {
     Founder(String),
     /// Members that this one does not declare have not had the time to call.
     Callers,
-    /// Two empty directories hold the same id.
-    SameId(String),
     /// A cluster of one needs consent.
     SingleConsent,
     /// The archive holds a cluster, and restoring it needs consent.
@@ -29,7 +27,7 @@ pub enum Wait {
     Undeclared,
     /// The leader has not added this member.
     Admission,
-    /// The leader has not removed the voter that has lost its files at this URL.
+    /// The cluster has not replaced the member that has lost its files at this URL.
     Replacement(String),
     /// Enough members run to elect a leader.
     Election,
@@ -49,8 +47,6 @@ pub enum Wait {
     Rollout([(String, usize); 2]),
     /// This peer says that the member's files are not wanted, and no quorum agrees.
     Proof(String),
-    /// All who answer are empty, but this peer had data when it last answered.
-    Survivor(String),
     /// The member has a twin, or is at a new peer URL and finds no majority.
     Misplaced,
     /// The member that serves here is listed at another peer URL.
@@ -59,7 +55,7 @@ pub enum Wait {
     Update(NodeId, String),
     /// The cluster has a quorum only with the members that wait at these new URLs.
     Confirmation(Vec<String>),
-    /// This member of a cluster has called, and cannot be called back.
+    /// This member of a cluster has called or answered, and does not answer now.
     Unreached(String),
     /// The machine at this address had the member's URL a moment ago.
     Predecessor(String),
@@ -84,6 +80,12 @@ pub enum Wait {
     /// There is a leader, but no quorum of voters has caught up.
     #[deprecated(note = "the leader names a member that is not healthy")]
     Healthy,
+    /// Two empty directories hold the same id.
+    #[deprecated(note = "one of them draws another id")]
+    SameId(String),
+    /// All who answer are empty, but this peer had data when it last answered.
+    #[deprecated(note = "members wait for `Unreached`")]
+    Survivor(String),
 }
 
 impl fmt::Display for Wait {
@@ -99,7 +101,6 @@ impl fmt::Display for Wait {
             ),
             Wait::Founder(url) => write!(f, "{url} to bootstrap the cluster: `etcdctl autopilot status` shows what it needs"),
             Wait::Callers => f.write_str("calls from an earlier cluster, before bootstrapping a new one: that takes seconds"),
-            Wait::SameId(url) => write!(f, "{url}, whose directory is a copy of another one: empty it"),
             Wait::SingleConsent => f.write_str(
                 "opt-in to bootstrap a single-member cluster: if no data was lost, start with \
                  --autopilot-found-alone",
@@ -135,8 +136,8 @@ impl fmt::Display for Wait {
             ),
             Wait::Replacement(url) => write!(
                 f,
-                "the leader to replace the member that has lost its files at {url}: that takes seconds if most \
-                 voters are healthy; otherwise `etcdctl autopilot status` shows those to start or restart"
+                "the leader to replace the member that has lost its files at {url}: that takes seconds if most other \
+                 voters are healthy and its old machine is off; otherwise start the other members, or restart sick ones"
             ),
             Wait::Quorum => f.write_str(
                 "a quorum: check that the other members run and that their peer URLs can be reached; only if \
@@ -166,15 +167,10 @@ impl fmt::Display for Wait {
                  replaced; start the other members, and leave those that are gone for good out of \
                  --autopilot-peers; restart this one if that peer is permanently lost"
             ),
-            Wait::Survivor(url) => write!(
-                f,
-                "data: {url} had some when it last answered; start it, or restart this member if \
-                 it is permanently lost"
-            ),
             Wait::Unreached(url) => write!(
                 f,
-                "{url}, which has called as a member of a cluster, but cannot be called back: let all hosts reach \
-                 that URL; if that member is unwanted, stop it, and restart this one if it still waits"
+                "{url}, which has been heard as a member of a cluster, but cannot be called back: start it, and let all \
+                 hosts reach that URL; if that member is unwanted, stop it, and restart this one if it still waits"
             ),
             Wait::Predecessor(machine) => write!(
                 f,
@@ -242,6 +238,8 @@ impl fmt::Display for Wait {
                  run `etcdctl autopilot recover`, at another survivor if there is one"
             ),
             Wait::Agreement { size, url } => write!(f, "{url} to be configured with the same {size} members"),
+            Wait::SameId(url) => write!(f, "{url}, whose directory is a copy of another one"),
+            Wait::Survivor(url) => write!(f, "data: {url} had some when it last answered"),
             Wait::Healthy => f.write_str("a quorum of the voters to be healthy and caught up"),
         }
     }

@@ -1,4 +1,5 @@
-//! The first state of a member that copies it from a peer. Under a new id, as our servers use one, it needs no terms.
+//! The first state of a member that copies it from a peer, for programs that drive the core themselves. Our servers
+//! join under a new id with an empty log instead (`startup/join.rs`).
 //!
 //! A program may keep the id of a member that has lost its data only if the earlier process is gone for good.
 //! It may have lost its vote, the promise of that vote not to accept entries from older leaders,

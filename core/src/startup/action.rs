@@ -4,7 +4,7 @@ use super::{AskedPeer, Backup, BackupListing, RejoinProposal, StartStage};
 use crate::autopilot::{MemberStage, QuarantineReason, Signs, Survey};
 use crate::members::{Cluster, Member};
 use crate::storage::wal::LogOwner;
-use crate::types::{NodeId, Term};
+use crate::types::{Index, NodeId, Term};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -34,8 +34,7 @@ pub enum StartAction {
     Install,
     /// Replace the stage record.
     Record(StartStage),
-    /// Move all files into quarantine. A settled directory becomes [`StartStage::Repairing`] first. Without
-    /// a reason they keep the label that they have.
+    /// Move all files into quarantine. Without a reason they keep the label that they have.
     Quarantine(Option<QuarantineReason>),
     /// Bring the files of a quarantined copy back, by default the last one.
     Unquarantine(Option<u32>),
@@ -64,10 +63,8 @@ pub enum StateSource {
     Restore { id: NodeId, cluster: u64, members: BTreeMap<NodeId, Member>, backup: Backup },
     /// A new cluster of this member alone, with its whole log: all of that may have been acknowledged.
     Recover { id: NodeId, cluster: u64 },
-    /// Any committed state of one peer, for a member that has never run.
-    Join { id: NodeId, cluster: u64, peer: NodeId, url: String },
-    /// The same from any voter of this cluster, which may run etcd.
-    Repair { id: NodeId, cluster: Cluster },
+    /// None: the log is empty, and the leader of this cluster sends the rest. Its members have reached `commit`.
+    Join { id: NodeId, cluster: Cluster, commit: Index },
 }
 
 /// Why a member cannot use its files.
@@ -138,13 +135,22 @@ pub enum StartEvent {
 }
 
 /// What the names in a directory tell.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DirContents {
+    #[default]
     Empty,
     /// Traces of a member, but no log.
     Remnants,
-    /// A log, or etcd's files.
+    /// A log, or etcd's files amid a move into or out of the quarantine.
     Member,
+    /// Only etcd's files.
+    EtcdFiles,
+}
+
+impl DirContents {
+    pub(super) fn has_member(self) -> bool {
+        matches!(self, DirContents::Member | DirContents::EtcdFiles)
+    }
 }
 
 /// What intact files say about their member.
@@ -157,6 +163,10 @@ pub struct FoundMember {
     pub is_removed: bool,
     /// Whether it is the only voter at the end of its log.
     pub is_sole_voter: bool,
+    /// Whether it has joined, and was sent nothing yet.
+    pub has_empty_log: bool,
+    /// Whether its directory has quarantined files.
+    pub has_copies: bool,
 }
 
 /// The states of the machine.
@@ -164,7 +174,7 @@ pub struct FoundMember {
 pub enum StartPhase {
     /// It looks at the directory.
     Opening,
-    /// It uses up the consent to a recovery, or undoes an interrupted one.
+    /// It uses up a record, or undoes an interrupted recovery.
     Resuming,
     /// It asks whether an empty member is new or wiped.
     Probing,
@@ -172,7 +182,7 @@ pub enum StartPhase {
     Repairing,
     /// It asks whether its files are still wanted, so that it never runs beside its cluster's successor.
     Vetting,
-    /// It has a drawn id, and waits for a cluster.
+    /// It has an id and no files, and waits for a cluster.
     Vacant,
     /// It makes a new cluster of its own state.
     Recovering,
@@ -188,13 +198,11 @@ pub type Transition = (StartPhase, &'static str);
 pub const TRANSITIONS: [(StartPhase, &[&str]); 8] = [
     (StartPhase::Opening, &["inspect", "read", "import"]),
     (StartPhase::Resuming, &["discard", "record", "unquarantine", "settle", "inspect"]),
-    (StartPhase::Probing, &["announce", "ask", "wait", "enroll"]),
-    (StartPhase::Repairing, &[
-        "announce", "ask", "wait", "record", "propose", "repair", "quarantine", "install", "settle", "read",
-    ]),
+    (StartPhase::Probing, &["announce", "ask", "wait", "enroll", "read"]),
+    (StartPhase::Repairing, &["announce", "ask", "wait"]),
     (StartPhase::Vetting, &["ask", "announce", "wait", "record"]),
     (StartPhase::Vacant, &[
-        "record", "quarantine", "announce", "ask", "wait", "check-archive", "bootstrap", "restore", "join", "repair",
+        "record", "quarantine", "announce", "ask", "wait", "check-archive", "bootstrap", "restore", "join",
         "propose", "install", "settle", "read",
     ]),
     (StartPhase::Recovering, &["announce", "recover", "record", "quarantine", "install", "settle", "read"]),
@@ -216,7 +224,6 @@ impl StartAction {
             StartAction::Fetch(StateSource::Restore { .. }) => "restore",
             StartAction::Fetch(StateSource::Recover { .. }) => "recover",
             StartAction::Fetch(StateSource::Join { .. }) => "join",
-            StartAction::Fetch(StateSource::Repair { .. }) => "repair",
             StartAction::Install => "install",
             StartAction::Record(StartStage::Settled) => "settle",
             StartAction::Record(_) => "record",

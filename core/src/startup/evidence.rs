@@ -2,6 +2,7 @@
 //! its peers can tell, and any one of them may lag behind. [`Evidence::past`] is the rule; the autopilot's
 //! reports and etcd's member lists are its inputs.
 
+use super::awaits_first_start;
 use crate::autopilot::Survey;
 use crate::members::{Cluster, Member};
 use crate::types::{Index, NodeId, Term};
@@ -56,7 +57,7 @@ impl Evidence {
     /// From the member lists of all peers.
     pub(super) fn of_reports(flags: &InitialFlags, peers: &[AskedPeer]) -> Evidence {
         let lists = || flags.reports(peers).filter_map(|report| report.list.as_ref());
-        let me = || lists().flat_map(|list| list.members.values()).filter(|it| flags.is_me(it));
+        let me = || lists().flat_map(|list| &list.members).filter(|(_, it)| flags.is_me(it));
         let votes = |(peer, _): &&AskedPeer| {
             lists().next().is_none() || lists().any(|list| flags.may_vote(peer, list))
         };
@@ -68,9 +69,11 @@ impl Evidence {
         let running = voters().filter_map(|(_, report)| report.as_ref()?.list.as_ref()).count();
         let others_commit = missing.is_empty() && running * 2 > voters().count() + 1;
         // A member votes and acknowledges entries before its client URLs are in the list.
+        let is_own_voter =
+            |(id, me): (&NodeId, &Member)| !me.learner && !awaits_first_start(*id, me);
         let may_have_voted = flags.reports(peers).any(|report| flags.has_begun(report))
-            && (flags.mode == InitialMode::New || others_commit && me().any(|me| !me.learner));
-        let may_have_run = may_have_voted || me().any(has_served);
+            && (flags.mode == InitialMode::New || others_commit && me().any(is_own_voter));
+        let may_have_run = may_have_voted || me().any(|(_, me)| has_served(me));
         Evidence { has_unused_id: false, may_have_run, missing }
     }
 }

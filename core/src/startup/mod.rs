@@ -6,7 +6,7 @@
 //!            │               ▲    ├─ etcd's files are newer ─► import ─► read
 //!            │               │    └─ damaged, removed ─┐
 //!            └─ nothing ─────┼─────────────────────────┴─► ask the peers ─► wait, or refuse
-//!                            └─ bootstrap, join, repair, restore ◄─┘
+//!                            └─── bootstrap, restore, or join ◄────┘
 //! ```
 //!
 //! The driver executes each [`StartAction`] durably and answers with a [`StartEvent`]. The process may be killed
@@ -16,8 +16,8 @@ mod action;
 mod backoff;
 mod deference;
 mod evidence;
+mod join;
 mod machine;
-mod rejoin;
 mod restore;
 mod stage;
 #[cfg(test)]
@@ -29,8 +29,8 @@ pub use action::{
 };
 pub use evidence::{AskedPeer, InitialFlags, InitialMode, ListReport, LogState, same_urls};
 pub(crate) use evidence::{Evidence, Past, has_served};
+pub use join::{Place, RejoinProposal, awaits_first_start, draw_id};
 pub use machine::{StartFlags, StartMachine};
-pub use rejoin::{Rejoin, RejoinProposal};
 pub use restore::{
     ArchivedCluster, ArchivedSpan, Backup, BackupListing, BackupPlace, RestorePoint, RestorePolicy,
     RestoreRequest, RestoreWait,

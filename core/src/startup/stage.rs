@@ -1,6 +1,6 @@
 //! The stage record: what one start must tell the next. A running member has none.
 
-use super::Rejoin;
+use super::Place;
 use crate::autopilot::{Fence, QuarantineReason};
 use crate::types::NodeId;
 use alloc::format;
@@ -8,9 +8,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 /// Which files of a directory count.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StartStage {
     /// Those that are there.
+    #[default]
     Settled,
     /// The same, but their member has stopped serving for another cluster, which its flags may not name.
     Yielded,
@@ -18,10 +19,8 @@ pub enum StartStage {
     Contradicted { by: NodeId, reason: QuarantineReason },
     /// The same, but their member must not run until this voter lists it again.
     Fenced(Fence),
-    /// None: a quarantine has begun, and no complete state has followed.
+    /// None: a quarantine has left its mark, and no text. Only earlier releases begin one without a record.
     Repairing,
-    /// None: a member without the autopilot is replacing its id.
-    Rejoining(Rejoin),
     /// The member has no state, and has drawn an id.
     Vacant(Vacancy),
     /// The member stopped `at` this Unix time, since an operator asked it to recover its cluster: from its files, or
@@ -42,29 +41,53 @@ pub struct Vacancy {
     pub has_served: bool,
     /// Whether it may have files that do not count: a former member's, or an incomplete state.
     pub has_void_files: bool,
+    /// Set if the member replaces its former id by itself.
+    pub place: Option<Place>,
 }
 
 impl Vacancy {
+    /// That of a directory that has never had a member.
+    #[must_use]
+    pub fn new(id: NodeId) -> Vacancy {
+        Vacancy { id, has_served: false, has_void_files: false, place: None }
+    }
+
     /// That of a directory whose member is gone.
     #[must_use]
     pub fn after_member(id: NodeId) -> Vacancy {
-        Vacancy { id, has_served: true, has_void_files: true }
+        Vacancy { id, has_served: true, has_void_files: true, place: None }
     }
 }
 
 impl StartStage {
+    /// Whether a member without the autopilot follows it too.
+    #[must_use]
+    pub fn is_repair(self) -> bool {
+        matches!(self, StartStage::Vacant(Vacancy { place: Some(_), .. }))
+    }
+
+    pub(super) fn has_void_files(self) -> bool {
+        match self {
+            StartStage::Repairing | StartStage::Unquarantining { .. } => true,
+            StartStage::Vacant(Vacancy { has_void_files, .. })
+            | StartStage::Recovering { has_void_files } => has_void_files,
+            _ => false,
+        }
+    }
+
     /// Its text in data format 2. Without a text, the mark that a quarantine leaves tells the stage.
     #[must_use]
     pub fn encode(self) -> Option<String> {
         Some(match self {
             StartStage::Settled | StartStage::Repairing => return None,
-            StartStage::Vacant(Vacancy { id, has_served, has_void_files }) => {
-                format!("id {id}\nserved {has_served}\nvoid-files {has_void_files}\n")
-            }
-            StartStage::Rejoining(Rejoin { cluster, id, is_learner, is_advertised }) => {
-                format!(
-                    "rejoin {cluster:x} as {id}\nlearner {is_learner}\nadvertised {is_advertised}\n"
-                )
+            StartStage::Vacant(Vacancy { id, has_served, has_void_files, place }) => {
+                let place = place.map(|Place { cluster, is_learner, is_advertised }| {
+                    format!(
+                        "rejoin {cluster:x}\nlearner {is_learner}\nadvertised {is_advertised}\n"
+                    )
+                });
+                let place = place.unwrap_or_default();
+                format!("id {id}\nserved {has_served}\nvoid-files {has_void_files}\n{place}")
             }
             StartStage::Contradicted { by, reason } => format!("{by} calls it {}\n", reason.name()),
             // Version 0.5.0 takes these for a contradiction: it waits, and never prunes the files that it gives up.
@@ -91,19 +114,23 @@ impl StartStage {
             return Some(if is_marked { StartStage::Repairing } else { StartStage::Settled });
         };
         Some(match text.split_whitespace().collect::<Vec<_>>()[..] {
-            ["id", id, "served", served, "void-files", void] => StartStage::Vacant(Vacancy {
-                id: NodeId(u64::from_str_radix(id, 16).ok()?),
-                has_served: served.parse().ok()?,
-                has_void_files: void.parse().ok()?,
-            }),
-            ["rejoin", cluster, "as", id, "learner", learner, "advertised", advertised] => {
-                StartStage::Rejoining(Rejoin {
-                    cluster: u64::from_str_radix(cluster, 16).ok()?,
+            ["id", id, "served", served, "void-files", void, ref place @ ..] => {
+                StartStage::Vacant(Vacancy {
                     id: NodeId(u64::from_str_radix(id, 16).ok()?),
-                    is_learner: learner.parse().ok()?,
-                    is_advertised: advertised.parse().ok()?,
+                    has_served: served.parse().ok()?,
+                    has_void_files: void.parse().ok()?,
+                    place: match *place {
+                        [] => None,
+                        ["rejoin", cluster, ref role @ ..] => Some(decode_place(cluster, role)?),
+                        _ => return None,
+                    },
                 })
             }
+            // Version 0.5.0 leaves the former files in place until it has fetched a state.
+            ["rejoin", cluster, "as", id, ref role @ ..] => StartStage::Vacant(Vacancy {
+                place: Some(decode_place(cluster, role)?),
+                ..Vacancy::after_member(NodeId(u64::from_str_radix(id, 16).ok()?))
+            }),
             [by, "calls", "it", word @ ("evicted" | "replaced")] => StartStage::Fenced(Fence {
                 by: NodeId(u64::from_str_radix(by, 16).ok()?),
                 has_forked: word == "replaced",
@@ -124,4 +151,13 @@ impl StartStage {
             _ => return None,
         })
     }
+}
+
+fn decode_place(cluster: &str, role: &[&str]) -> Option<Place> {
+    let ["learner", learner, "advertised", advertised] = role else { return None };
+    Some(Place {
+        cluster: u64::from_str_radix(cluster, 16).ok()?,
+        is_learner: learner.parse().ok()?,
+        is_advertised: advertised.parse().ok()?,
+    })
 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::autopilot::{Fence, MemberStage, QuarantineReason, Report, Running, Signs, Survey};
 use crate::members::{Cluster, Member};
+use crate::rng::Rng;
 use crate::storage::disk::REPAIR_ADVICE;
 use crate::storage::wal::LogOwner;
 use crate::types::{Index, NodeId, Term};
@@ -12,10 +13,11 @@ use alloc::{format, vec};
 
 const CLUSTER: u64 = 7;
 const ME: NodeId = NodeId(1);
-const DRAWN: Vacancy = Vacancy { id: NodeId(99), has_served: false, has_void_files: false };
+const DRAWN: Vacancy =
+    Vacancy { id: NodeId(99), has_served: false, has_void_files: false, place: None };
 
-const REJOIN: Rejoin =
-    Rejoin { cluster: CLUSTER, id: DRAWN.id, is_learner: false, is_advertised: true };
+const PLACE: Place = Place { cluster: CLUSTER, is_learner: false, is_advertised: true };
+const REJOIN: Vacancy = Vacancy { has_served: true, place: Some(PLACE), ..DRAWN };
 const CONTRADICTED: StartStage =
     StartStage::Contradicted { by: NodeId(2), reason: QuarantineReason::Outdated };
 
@@ -36,13 +38,18 @@ fn cluster(words: &str, size: u64) -> Cluster {
     let is = |what: &str, id: u64| has(words, &format!("{what}{id}"));
     let members = (1..=size).filter(|id| !is("without", *id) && !is("removed", *id)).map(|id| {
         let client_urls = Vec::from_iter(is("served", id).then(|| url(id)));
-        let (name, peer_urls, learner) = (format!("m{id}"), vec![url(id)], is("learner", id));
-        (
-            if is("drawn", id) { DRAWN.id } else { NodeId(id) },
-            Member { name, peer_urls, client_urls, learner },
-        )
+        let is_unnamed = is("added", id) || is("founding", id);
+        let name = if is_unnamed { String::new() } else { format!("m{id}") };
+        let (peer_urls, learner) = (vec![url(id)], is("learner", id));
+        let id = match id {
+            _ if is("drawn", id) => DRAWN.id,
+            _ if is("founding", id) => draw_id(&mut Rng::new(77)),
+            _ if is("successor", id) => NodeId(50),
+            _ => NodeId(id),
+        };
+        (id, Member { name, peer_urls, client_urls, learner })
     });
-    let removed = is("removed", 1).then_some(ME).into_iter().collect();
+    let removed = (is("removed", 1) || is("successor", 1)).then_some(ME).into_iter().collect();
     let id = CLUSTER + u64::from(has(words, "foreign"));
     Cluster { id, members: members.collect(), removed, ..Cluster::default() }
 }
@@ -56,8 +63,10 @@ fn initial(words: &str, size: u64) -> InitialFlags {
     InitialFlags { mode, cluster: cluster("", size), me: ME, advertised: vec![url(1)] }
 }
 
-/// The answers of the members from 2 on, in etcd's protocol.
-fn reports(peers: &str) -> Vec<AskedPeer> {
+/// The answers of the members from 2 on, in etcd's protocol. After a `/` comes the answer at this member's own URL.
+fn reports(answers: &str) -> Vec<AskedPeer> {
+    let (peers, own) = answers.split_once(" / ").unzip();
+    let peers = peers.unwrap_or(answers);
     let size = peers.split(' ').count() as u64 + 1;
     let report = |words| match words {
         "silent" => None,
@@ -72,11 +81,12 @@ fn reports(peers: &str) -> Vec<AskedPeer> {
             Some(ListReport { log, list: Some(cluster(words, size)) })
         }
     };
-    cluster("", size).members.into_values().skip(1).zip(peers.split(' ').map(report)).collect()
+    let members = cluster("", size).members.into_values().cycle().skip(1);
+    members.zip(peers.split(' ').chain(own).map(report)).collect()
 }
 
-/// The reports of three autopilots, this member's first.
-fn survey(members: &str) -> Survey {
+/// The reports of three members, this one's first.
+pub(super) fn survey(members: &str) -> Survey {
     let reports = members.split(' ').zip(1..).filter_map(|(words, nth)| {
         let (id, leader) = (NodeId(nth), if has(words, "led") { NodeId(2) } else { NodeId::NONE });
         let stage = match words {
@@ -94,7 +104,8 @@ fn survey(members: &str) -> Survey {
                 ..Running::default()
             }),
         };
-        Some((url(nth), Report { declared: (1..=3).map(url).collect(), stage }))
+        let declared = (1..=3).map(url).filter(|_| !has(words, "etcd")).collect();
+        Some((url(nth), Report { declared, stage }))
     });
     Survey { me: url(1), reports: reports.collect() }
 }
@@ -103,7 +114,7 @@ fn directory(words: &str) -> StartEvent {
     let has_void_files = has(words, "void");
     let stage = match words {
         _ if has(words, "repairing") => StartStage::Repairing,
-        _ if has(words, "rejoining") => StartStage::Rejoining(REJOIN),
+        _ if has(words, "rejoining") => StartStage::Vacant(Vacancy { has_void_files, ..REJOIN }),
         _ if has(words, "contradicted") => CONTRADICTED,
         _ if has(words, "fenced") => fenced(has(words, "forked")),
         _ if has(words, "vacant") => StartStage::Vacant(Vacancy { has_void_files, ..DRAWN }),
@@ -116,6 +127,7 @@ fn directory(words: &str) -> StartEvent {
     };
     let contents = match words {
         _ if has(words, "member") => DirContents::Member,
+        _ if has(words, "etcd's") => DirContents::EtcdFiles,
         _ if has(words, "remnants") => DirContents::Remnants,
         _ => DirContents::Empty,
     };
@@ -137,6 +149,8 @@ fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent 
             is_corrupt: words == "corrupt",
             is_removed: words == "removed",
             is_sole_voter: words == "sole",
+            has_empty_log: has(words, "blank"),
+            has_copies: has(words, "copies"),
         }),
         (StartAction::Ask, _) if has_autopilot => StartEvent::Surveyed {
             survey: survey(words),
@@ -208,6 +222,8 @@ fn check(table: &str) {
                     | StartAction::Refuse(_)
                     | StartAction::Quarantine(_)
                     | StartAction::Propose(_)
+                    | StartAction::Record(_)
+                    | StartAction::Wait(_)
             ) {
                 assert!(format!("{action:?}").contains(words), "{action:?}: {line}");
             } else if !words.is_empty() {
@@ -265,56 +281,124 @@ fn only_an_ordinary_start_listens_before_its_first_survey() {
 #[test]
 fn a_cluster_knows_damaged_files_only_if_their_member_has_served_in_it() {
     let (begin, end) = ("inspect(member), read(damaged)", "record, quarantine");
-    check(&format!("
-        repair    | {begin}, ask(led+served1 led+served1), record, propose(known)
-        repair    | {begin}, ask(served1 served1), record, propose, ask(removed1 removed1), propose(known)
-        repair    | {begin}, ask(served1 served1), record, propose, ask(led led), propose(unknown)
-        repair    | {begin}, ask(served1 served1), record, propose, ask(served1 silent), wait,
-                    ask(removed1 removed1), propose(unknown)
-        repair    | {begin}, ask(served1 served1), record, propose, ask(removed1+without3 silent), wait(unknown)
-        repair    | {begin}, ask(led led), record, propose(unknown)
-        repair    | {begin}, ask(led+served1 silent), wait, ask(led led), record, propose(unknown)
-        repair    | {begin}, ask(led+served1 led), record, propose(unknown)
-        repair    | {begin}, ask(drawn1+served1 drawn1+served1), record, propose(unknown)
-        repair    | inspect(member), read(corrupt), ask(led+served1 led+served1), record, propose(unknown)
+    let removes =
+        format!("{begin}, ask(served1 served1), {end}, record, ask(served1 served1), propose");
+    check(&format!(
+        "
+        repair    | {begin}, ask(led+served1 led+served1), {end}(known)
+        repair    | {removes}, ask(removed1 removed1), propose(known)
+        repair    | {removes}, ask(led led), propose(unknown)
+        repair    | {removes}, ask(served1 silent), wait, ask(removed1 removed1), propose(unknown)
+        repair    | {removes}, ask(removed1+without3 silent), wait(unknown)
+        repair    | {begin}, ask(led led), {end}(unknown)
+        repair    | {begin}, ask(led+served1 silent), wait, ask(led led), {end}(unknown)
+        repair    | {begin}, ask(led+served1 led), {end}(unknown)
+        repair    | {begin}, ask(drawn1+served1 drawn1+served1), {end}(unknown)
+        repair    | inspect(member), read(corrupt), ask(led+served1 led+served1), {end}(unknown)
         autopilot | {begin}, ask(damaged led+served1 led+served1), {end}(known)
         autopilot | {begin}, ask(damaged led led), {end}(unknown)
         autopilot | {begin}, ask(damaged led+removed1 led+removed1), {end}(unknown)
         autopilot | {begin}, ask(damaged led+served1+foreign led+served1+foreign), {end}(unknown)
+        "
+    ));
+}
+
+#[test]
+fn a_repair_replaces_files_once_and_only_when_the_others_are_a_quorum() {
+    let joins = "inspect(rejoining void member), record, quarantine, record, ask(drawn1 led), join";
+    check(&format!("
+        repair      | inspect(empty), ask(empty silent), wait, ask(empty campaigned), enroll(listed),
+                      read(intact), run(4)
+        repair      | inspect(empty), ask(led silent), ask(led led), record, ask(led led), propose(Remove)
+        repair      | inspect(remnants), ask(empty empty), wait
+        repair      | inspect(member), read(damaged), ask(led silent), wait, ask(led led), record, quarantine(Damaged)
+        repair      | inspect(member), read(corrupt), ask(led led), record, quarantine
+        repair      | {joins}(fails), wait, ask(drawn1 led), join, record, install, settle, read(damaged), refuse(Damaged)
+        repair      | {joins}, record, install, settle, read(corrupt), run
+        repair      | inspect(member), read(etcd's), import(damaged), ask(etcd etcd), record, quarantine
+        repair      | inspect(repairing), ask(without1 silent), wait, ask(without1 without1), refuse(NotListed)
+        repair lone | inspect(member), read(damaged), refuse(NoPeers)
+        new         | inspect(rejoining void member), refuse(RepairUnfinished)
         "));
 }
 
 #[test]
-fn a_repair_replaces_files_once_and_only_when_it_has_a_state() {
+fn a_lost_member_has_its_id_replaced_in_its_role_also_after_a_kill() {
+    let (plain, resumes) = ("inspect(empty), record, ask", "inspect(rejoining), record, ask");
+    check(&format!("
+        repair    | {resumes}(led led), propose(Remove), ask(led led), propose(Remove), wait, ask(without1 silent), wait,
+                    ask(without1 without1), propose(AddVoter), ask(without1 drawn1), join
+        repair    | inspect(remnants), ask(learner1 learner1), record, ask(learner1 learner1), propose(Remove),
+                    ask(without1 without1), propose(AddLearner)
+        repair    | {resumes}(drawn1+served1 drawn1), record, ask(drawn1+served1 drawn1), propose(Remove)
+        repair    | {resumes}(foreign+without1 foreign+without1), refuse(NotListed)
+        autopilot | {plain}(empty etcd etcd), record(Place), propose(Remove), ask
+        autopilot | {plain}(empty etcd+learner1 etcd+learner1), record(is_learner: true), propose(Remove)
+        autopilot | {plain}(empty etcd+without1 etcd+without1), wait
+        autopilot | {resumes}(empty etcd+without1 etcd+without1), propose(AddVoter), ask(empty etcd+drawn1 etcd), join
+        autopilot | {resumes}(empty led+without1 led+without1), wait
+        "));
+}
+
+#[test]
+fn a_repair_waits_for_another_member_at_its_url_until_that_leads_to_itself() {
     check("
-        repair      | inspect(empty), ask(empty silent), wait, ask(empty campaigned), enroll(listed),
-                      read(intact), run(4)
-        repair      | inspect(empty), ask(led silent), ask(led led), record, propose(Remove)
-        repair      | inspect(remnants), ask(empty empty), wait
-        repair      | inspect(member), read(damaged), ask(led led), record, propose
-        repair      | inspect(member), read(corrupt), ask(led led), record, propose
-        repair      | inspect(rejoining member), ask(drawn1 led), repair(fails), wait, ask(drawn1 led),
-                      repair, quarantine, install, settle, read(damaged), refuse(Damaged)
-        repair      | inspect(rejoining member), ask(drawn1 led), repair, quarantine, install, settle,
-                      read(corrupt), run
-        repair      | inspect(member), read(etcd's), import(damaged), ask(etcd etcd), record, propose
-        repair      | inspect(repairing), ask(without1 silent), wait, ask(without1 without1), refuse(NotListed)
-        repair lone | inspect(member), read(damaged), refuse(NoPeers)
+        repair | inspect(remnants), ask(led led / led), wait(give up), ask(led led), wait(give up),
+                 ask(led led / repairing), record, ask(led led / led), wait(give up), ask(led led / repairing), propose
         ");
 }
 
 #[test]
-fn a_repair_takes_a_new_id_and_only_while_the_others_are_a_quorum() {
-    check("
-        repair | inspect(remnants), ask(led silent), wait, ask(led led), record, propose(Remove), ask(led led),
-                 propose(Remove), wait, ask(without1 silent), wait, ask(without1 without1), propose(AddVoter), ask
-        repair | inspect(remnants), ask(learner1 learner1), record, propose(Remove), ask(without1 without1),
-                 propose(AddLearner)
-        repair | inspect(rejoining), ask(without1 without1), propose(AddVoter), ask(without1 drawn1), repair
-        repair | inspect(rejoining), ask(drawn1+served1 drawn1), record, propose(Remove)
-        repair | inspect(rejoining), ask(foreign+without1 foreign+without1), refuse(NotListed)
-        new    | inspect(rejoining member), refuse(RepairUnfinished)
-        ");
+fn the_autopilot_takes_an_id_that_an_operator_has_added_unless_it_may_have_run() {
+    let (begin, takes) = ("inspect(vacant), record", "record(id: NodeId(1)");
+    let added = "ask(empty etcd+added1+without3 silent)";
+    check(&format!("
+        autopilot | {begin}, {added}, {takes}, {added}, join, record, install, settle, read(blank), run
+        autopilot | {begin}, ask(empty led+added1+learner1 led+without1), {takes}
+        autopilot | {begin}, ask(empty successor1+served1 added1+without2), {takes}
+        autopilot | {begin}, ask(empty led+added1 silent), wait
+        autopilot | {begin}, ask(empty led+added1 led+served1), wait
+        autopilot | {begin}, ask(empty led+founding1 led+founding1), wait
+        autopilot | inspect(contradicted member), read(intact), ask(runs led led), record, quarantine, record,
+                    ask(empty led+added1 led+added1), wait
+        "));
+}
+
+#[test]
+fn a_member_with_an_empty_log_keeps_its_id_while_a_cluster_may_want_it() {
+    let begin = "autopilot | inspect(member), read(blank";
+    check(&format!("
+        {begin}), ask(empty silent empty), wait(m2 to answer), ask(empty runs silent), run
+        {begin}), ask(empty without1 silent), wait
+        {begin}), ask(empty empty empty), record(has_served: false), quarantine(Removed), record, ask
+        {begin}+copies), ask(empty empty empty), record(has_served: true), quarantine
+        {begin}), ask(empty removed1 silent), record, quarantine
+        {begin}), ask(empty led+without1 led+without1), record, quarantine
+        "));
+}
+
+#[test]
+fn a_record_does_not_outlast_the_files_that_it_is_about() {
+    check(
+        "
+        new       | inspect(contradicted member), settle, inspect(member), read(intact), run
+        new       | inspect(vacant void member), settle, inspect(member), read(intact), run
+        existing  | inspect(vacant), settle, inspect(empty), enroll
+        new       | inspect(rejoining member), read(intact), settle, run
+        autopilot | inspect(contradicted etcd's), settle, inspect(etcd's), read(etcd's), import
+        autopilot | inspect(vacant void etcd's), settle, inspect(etcd's), read(etcd's), import
+        ",
+    );
+}
+
+#[test]
+fn a_replaced_member_keeps_its_files_while_its_successor_may_return() {
+    let (begin, replaced) = ("inspect(member), read(intact)", "led+successor1+served1");
+    check(&format!("
+        autopilot | {begin}, ask(runs {replaced} {replaced}), wait(member remove 32), ask(runs silent silent), wait,
+                    ask(runs led+removed1 led+removed1), record, quarantine(Evicted)
+        autopilot | {begin}, ask(runs led+successor1 led+successor1), record, quarantine(Evicted)
+        "));
 }
 
 #[test]
@@ -436,6 +520,8 @@ fn an_empty_member_is_new_only_if_no_entry_can_depend_on_it() {
         ("existing", "led+learner1 silent", silent),
         ("existing", "led+learner1 led", "wiped"),
         ("existing", "led led", "wiped"),
+        ("existing", "led+added1 led+added1", "new after term 1"),
+        ("existing", "led+founding1 led+founding1", "wiped"),
         ("existing", "led+served1 silent", "wiped"),
     ] {
         let reports = reports(peers);
@@ -453,7 +539,10 @@ fn an_empty_member_is_new_only_if_no_entry_can_depend_on_it() {
 fn a_record_has_its_released_text_and_a_part_of_one_is_refused() {
     for (stage, text) in [
         (StartStage::Vacant(DRAWN), "id 63\nserved false\nvoid-files false\n"),
-        (StartStage::Rejoining(REJOIN), "rejoin 7 as 63\nlearner false\nadvertised true\n"),
+        (
+            StartStage::Vacant(REJOIN),
+            "id 63\nserved true\nvoid-files false\nrejoin 7\nlearner false\nadvertised true\n",
+        ),
         (CONTRADICTED, "2 calls it outdated\n"),
         (fenced(false), "3 calls it evicted\n"),
         (fenced(true), "3 calls it replaced\n"),
@@ -468,4 +557,7 @@ fn a_record_has_its_released_text_and_a_part_of_one_is_refused() {
         assert_eq!(StartStage::decode(Some(&text[..text.len() - 2]), true), None);
     }
     assert_eq!(StartStage::decode(None, true), Some(StartStage::Repairing));
+    let released =
+        StartStage::decode(Some("rejoin 7 as 63\nlearner false\nadvertised true\n"), false);
+    assert_eq!(released, Some(StartStage::Vacant(Vacancy { has_void_files: true, ..REJOIN })));
 }

@@ -157,7 +157,7 @@ pub struct Credentials {
     pub peers: Option<Arc<dyn ServerCredentials>>,
     /// For connections to peers.
     pub to_peers: Option<Connector>,
-    /// For connections to client ports: the member's own and those of its peers.
+    /// For connections to the member's own client ports.
     pub to_clients: Option<Connector>,
 }
 

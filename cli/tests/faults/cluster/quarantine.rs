@@ -127,7 +127,7 @@ fn the_advice_about_damage_fits_what_the_autopilot_can_repair() {
         let log = places.log(2);
         let (_, repair) = log.split_once("this member's data is damaged").expect(&log);
         assert!(
-            repair.contains("fetched the state") && !repair.contains("--self-repair"),
+            repair.contains("joining the cluster") && !repair.contains("--self-repair"),
             "{repair}"
         );
 

@@ -11,7 +11,7 @@ use keel_testing::files::temp_dir;
 use keel_testing::history::History;
 use keel_testing::server::Launch;
 use keel_testing::wait::{such_that, until};
-use keel_testing::{cannot_run, large_state, ours};
+use keel_testing::{assert_contains, cannot_run, large_state, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::path::{Path, PathBuf};
 
@@ -232,6 +232,23 @@ fn a_member_of_ours_takes_its_lost_state_from_etcds() {
         cluster.wait_until_equal().await;
         sort_stored_voters(&cluster).await;
         wait_for_equal_states(&cluster).await;
+    });
+}
+
+#[test]
+fn a_repair_beside_etcds_with_passwords_needs_no_user() {
+    with_peers(async |peers| {
+        let dir = temp_dir();
+        let binaries = [peers.etcd.clone(), peers.etcd.clone(), ours()];
+        let mut cluster = cluster(dir.path(), &binaries).await;
+        for command in [&["put", "k", "kept"][..], &["user", "add", "root:secret"], &["auth", "enable"]] {
+            cluster.members[0].ctl().ok(command);
+        }
+        let lost = &mut cluster.members[2];
+        lost.lose_data();
+        lost.launch.add_flags(&["--self-repair"]);
+        lost.revive().await;
+        assert_contains(&lost.ctl().ok(&["--user=root:secret", "get", "k"]), "kept");
     });
 }
 

@@ -10,6 +10,7 @@ use alloc::collections::BTreeMap;
 macro_rules! stories {
     ($kind:ident: $($variant:ident $(($($value:expr),*))? $({$($field:tt)*})? => $story:expr,)* $(; $($other:ident),*)?) => {{
         #[allow(deprecated, reason = "nobody waits for those")]
+        #[allow(unreachable_patterns, reason = "a variant may have several stories")]
         let _is_exhaustive = |wait: $kind| match wait {
             $($kind::$variant { .. } => (),)*
             $($($kind::$other { .. } => ()),*)?
@@ -76,13 +77,12 @@ fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
         Silent([url(3)].into()) => "| start 1 2 | start etcd there | start 3",
         Founder(url(1)) => "shop | start 1 2 3 | autopilot status | --restore, start 1",
         Callers => "| start 2 3; start 1 | takes seconds |",
-        SameId(url(3)) => "| start 1 2; copy 2 3, start 3 | empty it | wipe 3, start 3",
         SingleConsent => "| --peers 1, start 1 | --autopilot-found-alone | --found-alone, start 1",
         RestoreConsent => "shop | start 1 2 3 | --autopilot-restore | --restore, start 1 2 3",
         HasServed(url(2)) => "| quarantine 2, start 1 2 3 | without its data directory | wipe 2, start 2",
         Undeclared => "| start 1 2 3; start 4 | add it to --autopilot-peers | --peers 1 2 3 4, start 1 2 3 4",
         Admission => "| start 1 2 3; --peers 1 2 4, start 4 | the same --autopilot-peers | start 1 2 3",
-        Replacement(url(3)) => "| start 1 2 3; sicken 2, wipe 3, start 3 | start or restart | start 2",
+        Replacement(url(3)) => "| start 1 2 3; sicken 2, wipe 3, start 3 | restart sick ones | start 2",
         Election => "| start 1 2 3; cut | reach each other | heal",
         Quorum => "| start 1 2 3; wipe 2 3; start 2 3 | autopilot recover | recover 1",
         Recovery(url(1)) =>
@@ -99,8 +99,8 @@ fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
         Rollout([(url(1), 2), (url(3), 3)]) =>
             "| start 1 2 3; --peers 1 2, start 1 2 | the one with the old flags | start 3",
         Proof(url(1)) => "| start 1 2 3; stop 2 3; recover 1; start 2 | start the other members | start 3",
-        Survivor(url(3)) =>
-            "| start 1 2 3; wipe 1 2; --peers 1 2, start 1 2; stop 3 | restart this member | start 1",
+        Unreached(url(3)) =>
+            "| start 1 2 3; wipe 1 2; --peers 1 2, start 1 2; stop 3 | restart this one | start 1",
         Unreached(url(1)) =>
             "| firewall 1 2 3, start 1 2 3; --peers 4 5 6, start 1 2 3; start 4 5 6; stop 1 2 3 | let all hosts reach
              | firewall, --peers 1 2 3 4 5 6, start 1 2 3 4 5 6",
@@ -121,9 +121,9 @@ fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
         Confirmation(by_id([4, 5, 6])) =>
             "| start 1 2 3; copy 1 4, copy 2 5, copy 3 6, stop 1 2 3, --peers 4 5 6, start 4 5 6
              | recover --moved | recover 4",
-        // Nobody waits for the first two any more. The others need members without the autopilot, so real processes
+        // Nobody waits for the first four any more. The others need members without the autopilot, so real processes
         // and the checker follow their advice.
-        ; Agreement, Healthy, Adoption, Fenced
+        ; Agreement, Healthy, SameId, Survivor, Adoption, Fenced
     });
 }
 
@@ -170,8 +170,8 @@ fn copies_of_a_confirmed_move_wait_again_and_leave_their_originals_alone() {
 }
 
 #[test]
-fn a_lost_member_rejoins_although_the_follower_refuses_its_state() {
-    let mut hosts = formed();
-    hosts.play("corrupt 2, wipe 3, start 3");
-    assert!(hosts.serve() && hosts.history.contains("m2 refuses"), "{:?}", hosts.history);
+fn copies_of_an_empty_directory_become_different_members() {
+    let mut hosts = ModelHosts::with_archive(Vec::new());
+    hosts.play("start 1 2; copy 2 3, start 3");
+    assert!(hosts.serve(), "{:?}", hosts.activities());
 }

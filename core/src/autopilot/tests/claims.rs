@@ -48,3 +48,28 @@ fn two_machines_with_one_url_do_not_take_turns() {
         assert_eq!(verdict(processes), expected, "{what}");
     }
 }
+
+#[test]
+fn a_restart_at_a_new_address_does_not_wait_for_a_process_that_has_hung_up() {
+    let claim = |process, address: Option<u8>, stage| {
+        let address = address.map(|it| IpAddr::from([10, 0, 0, it]));
+        Claim { url: url(3), address, process: Some(process), member: NodeId(3), stage }
+    };
+    // A process also closes its connections when it begins to run.
+    for (answered_as, calls_again, waits) in [
+        (ClaimStage::Running, false, false),
+        (ClaimStage::Running, true, true),
+        (ClaimStage::Starting, false, true),
+    ] {
+        let mut claims = Claims::new(Duration::from_secs(3), Duration::from_secs(1));
+        let call = claim(1, Some(1), ClaimStage::Running);
+        claims.hear(Instant(0), claim(1, None, answered_as));
+        claims.hear(Instant(1), call.clone());
+        claims.on_hang_up(&url(3));
+        if calls_again {
+            claims.hear(Instant(2), call);
+        }
+        let contest = claims.hear(Instant(3), claim(2, Some(2), ClaimStage::Starting));
+        assert_eq!(contest.is_some(), waits, "{answered_as:?}, {calls_again}");
+    }
+}

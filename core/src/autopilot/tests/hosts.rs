@@ -42,8 +42,6 @@ pub(super) struct ModelHosts {
     is_raft_cut: bool,
     /// The hosts that take calls only from each other.
     firewalled: Peers,
-    /// The hosts that give nobody their state.
-    corrupt: Peers,
     /// The hosts whose files come from another deployment.
     cloned: Peers,
     /// What the peers say about another machine with a host's URL.
@@ -125,7 +123,6 @@ impl ModelHosts {
                 self.commit(leader).members.remove(&id);
                 self.desired.clear();
             }
-            ("corrupt", _) => self.corrupt.extend(urls),
             ("firewall", _) => self.firewalled = urls.into_iter().collect(),
             ("cut" | "heal", []) => self.is_raft_cut = verb == "cut",
             ("unmount" | "mount", []) => self.is_unmounted = verb == "unmount",
@@ -265,11 +262,6 @@ impl ModelHosts {
                     };
                 }
                 StartAction::CheckArchive => event = StartEvent::Archive(self.listing()),
-                StartAction::Fetch(StateSource::Join { url, .. })
-                    if self.corrupt.contains(&url) =>
-                {
-                    event = StartEvent::Failed(format!("{url} refuses"));
-                }
                 StartAction::Fetch(source) => match self.fetch(at, source) {
                     Ok(member) => fetched = Some(member),
                     Err(wait) => event = StartEvent::Failed(wait.to_string()),
@@ -305,10 +297,7 @@ impl ModelHosts {
         let mut state = empty_state();
         let member = |id, cluster| Running { id, cluster, ..Running::default() };
         let (id, cluster, members) = match source {
-            StateSource::Join { id, url, .. } => {
-                return Ok(Running { id, ..self.member(&url).clone() });
-            }
-            StateSource::Repair { id, .. } => panic!("{at} takes the id {id}, which has voted"),
+            StateSource::Join { id, cluster, .. } => return Ok(member(id, cluster)),
             StateSource::Bootstrap { id, cluster, members } => (id, cluster, members),
             StateSource::Restore { id, cluster, members, backup } => {
                 backup.verify(&state.cluster, &self.peers)?;

@@ -104,13 +104,11 @@ pub(super) fn record(disk: &mut dyn StageRecord, stage: StartStage) -> Result<()
     if text.is_none() && disk.autopilot_note()?.is_none() {
         return Ok(());
     }
-    match (disk.set_autopilot_note(text.as_deref()), stage) {
+    match disk.set_autopilot_note(text.as_deref()) {
         // A released program's disk may have no place for it. An interrupted repair then needs `member add`.
-        (Err(failure), StartStage::Rejoining(_))
-            if failure.source.kind() == ErrorKind::Unsupported =>
-        {
+        Err(failure) if stage.is_repair() && failure.source.kind() == ErrorKind::Unsupported => {
             Ok(())
         }
-        (result, _) => Ok(result?),
+        result => Ok(result?),
     }
 }

@@ -72,6 +72,7 @@ pub struct PublishedState {
     pub(crate) room_demand: tokio::sync::Semaphore,
     /// Whether writes need all the disk space that can be freed.
     pub(crate) lacks_room: AtomicBool,
+    pub(crate) is_snapshot_refused: AtomicBool,
     /// Whether a quarantined copy would then be deleted.
     pub(crate) has_spare_copy: AtomicBool,
     /// Which peers take extensions. The peer port writes it, since `PeerInput` cannot grow.
@@ -101,6 +102,7 @@ impl PublishedState {
             health: PublishedHealth::default(),
             room_demand: tokio::sync::Semaphore::new(0),
             lacks_room: AtomicBool::new(false),
+            is_snapshot_refused: AtomicBool::new(false),
             has_spare_copy: AtomicBool::new(false),
             extension_takers: Mutex::default(),
             archive_formats: Mutex::default(),
@@ -254,6 +256,11 @@ impl Handle {
 
     pub(crate) fn lacks_room(&self) -> bool {
         self.shared.lacks_room.load(Ordering::Relaxed)
+    }
+
+    /// Whether the last snapshot from the leader has not fitted on the disk.
+    pub(crate) fn is_snapshot_refused(&self) -> bool {
+        self.shared.is_snapshot_refused.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_has_spare_copy(&self, has_one: bool) {

@@ -26,16 +26,16 @@ use tonic::Status;
 
 /// The path to which a snapshot is posted.
 pub const PATH: &str = "/raft/snapshot";
-/// How the paths begin at which a member asks for a state.
+/// How the paths begin at which a member of version 0.5.0 or earlier asks for a state.
 pub(super) const STATE_PREFIX: &str = "/keel/state/";
 
 /// The path at which a member that repairs itself asks for a state, in the format that it names.
-pub(crate) fn repair_path() -> String {
+pub(super) fn repair_path() -> String {
     format!("{STATE_PREFIX}{TRANSFER_VERSION}")
 }
 
 /// The path at which a member that has never run asks for any committed state.
-pub(crate) fn copy_path() -> String {
+pub(super) fn copy_path() -> String {
     format!("{}/applied", repair_path())
 }
 

@@ -239,10 +239,8 @@ impl Machine {
 
     /// Whether a repair is replacing its id, so that its cluster may list neither.
     pub(super) fn is_rejoining(&self) -> bool {
-        matches!(
-            StartStage::decode(self.device.borrow().note.as_deref(), false),
-            Some(StartStage::Rejoining(_))
-        )
+        StartStage::decode(self.device.borrow().note.as_deref(), false)
+            .is_some_and(StartStage::is_repair)
     }
 
     /// Whether its disk has a log, and no repair is writing it.

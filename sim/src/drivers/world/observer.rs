@@ -154,14 +154,14 @@ impl World {
                 self.context.log_event(&format!("{} finds a damaged state file", machine.name()));
             }
             "waiting for disk space for this member's new state" => {
-                self.context.log_event(&format!("{} has fetched a state in vain", machine.name()));
+                self.context.log_event(&format!("{} waits for disk space", machine.name()));
             }
             "imported etcd's data directory" => {
                 self.context.log_event(&format!("{} imports etcd's files", machine.name()));
             }
-            "fetched the state from the other members" if fields.get("damaged-data").is_some() => {
+            "joining the cluster with an empty log" => {
                 self.context.count_reached(CoveragePoint::CameBack);
-                self.context.log_event(&format!("{} took the others' state", machine.name()));
+                self.context.log_event(&format!("{} joins under a new id", machine.name()));
             }
             _ if message.contains("writes need") => {
                 self.context.log_event(&format!("{}: {message}", machine.name()))

@@ -58,7 +58,7 @@ fn let_etcd_run(machine: &Machine, transition: Transition) {
 /// As if an operator had copied the files into a vacant directory.
 fn put_files_back(machine: &Machine, transition: Transition) {
     if transition == (StartPhase::Opening, "inspect") && machine.has_log() {
-        let vacancy = Vacancy { id: NodeId(1), has_served: true, has_void_files: false };
+        let vacancy = Vacancy { has_served: true, ..Vacancy::new(NodeId(1)) };
         let mut device = machine.device.borrow_mut();
         device.note = device.note.take().or(StartStage::Vacant(vacancy).encode());
     }

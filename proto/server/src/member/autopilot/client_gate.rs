@@ -54,8 +54,9 @@ impl Pilot {
     /// Opens the gate: at once, or in the background when authentication is on.
     pub(in crate::member) fn admit_clients(&self, services: &Services, stop: Stop) -> ClientGate {
         let (exchange, opened) = (self.exchange(), self.gate.opened.clone());
-        if !self.surveyor.settings.requires_auth(exchange.settings.get(), &services.view().cluster)
-        {
+        let own = services.view().cluster;
+        let cluster = self.informed_cluster().filter(|_| own.members.is_empty()).unwrap_or(&own);
+        if !self.surveyor.settings.requires_auth(exchange.settings.get(), cluster) {
             opened.trigger();
             return self.gate.clone();
         }

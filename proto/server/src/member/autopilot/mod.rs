@@ -33,6 +33,7 @@ use keel_core::autopilot::{
 };
 use keel_core::members::Cluster;
 use keel_core::rng::Rng;
+use keel_core::startup::draw_id;
 use keel_host::{Host, Logger, Time};
 use keel_wire::messages::autopilot::DetailedPage;
 use std::rc::Rc;
@@ -75,7 +76,7 @@ impl Pilot {
         let url = config.advertise_peer_urls.first().expect("a member advertises a peer URL");
         // The node draws from the seed itself, and the start from its complement.
         let mut random = Rng::new((!seed).wrapping_add(1));
-        let next_id = NodeId(random.next_u64().max(1));
+        let next_id = draw_id(&mut random);
         let exchange =
             Rc::new(Exchange::new(host.clone(), url, &settings, election, random.next_u64()));
         let requests_auth = settings.root_password.is_some();

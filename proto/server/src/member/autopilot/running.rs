@@ -1,6 +1,5 @@
 //! The autopilot of a member that runs: it watches the others, and as the leader changes the membership.
 
-use super::exchange::ReportSource;
 use super::survey::Surveyor;
 use super::{Exchange, Pilot, label_files};
 use crate::Handle;
@@ -38,10 +37,9 @@ impl Pilot {
         stop: Stop,
         release: Box<dyn FnOnce()>,
     ) -> PilotEnd {
-        self.exchange.report_from(ReportSource::Running(handle.clone()));
+        let has_state = self.report_member(&handle);
         self.exchange.set_claim(ClaimStage::Running);
         self.surveyor.signs.has_foreign_files = false;
-        self.check_restored(&handle.latest().cluster);
         // A request that came too late for the start must not take effect with a later recovery.
         self.take_requested_copy();
         self.exchange.must_recover.set(false);
@@ -51,7 +49,7 @@ impl Pilot {
         let end = PilotEnd { exchange, cluster, restart, next_id: self.next_id, logger };
         self.host.clone().spawn(async move {
             let work = async {
-                if self.run(&handle).await {
+                if (has_state || self.await_state(&handle).await) && self.run(&handle).await {
                     self.await_removal(&handle).await;
                 }
             };

@@ -2,15 +2,20 @@
 
 use super::Pilot;
 use super::exchange::ReportSource;
-use keel_core::autopilot::{ClaimStage, MemberSettings, MemberStage, Running, wait_for_place};
+use crate::Handle;
+use keel_core::autopilot::{
+    ClaimStage, MemberSettings, MemberStage, Report, Running, is_abandoned, wait_for_place,
+};
 use keel_core::members::Cluster;
 use keel_core::startup::{StartEvent, StartMachine, StartPhase};
-use keel_core::{Boot, Command, Entry, Instant, NodeId, Payload};
+use keel_core::{Boot, Command, Entry, Index, Instant, NodeId, Payload};
 use keel_host::storage::StartRecord;
 use keel_host::{Host, Time};
 
 const NOT_RESTORED: &str = "not restoring --autopilot-restore-from: the cluster has other data; to replace \
     that, stop all members and start them on empty data directories; to keep it, remove the flag";
+const NO_ROOM: &str = "waiting for disk space for the cluster's state: free some, and see `etcdctl autopilot \
+    quarantine list`";
 
 impl Pilot {
     pub(in crate::member) fn announce(&self, stage: MemberStage) {
@@ -107,8 +112,63 @@ impl Pilot {
         }
     }
 
+    /// Reports the member that runs, unless it has joined and was sent nothing yet: peers would take it for a survivor.
+    pub(super) fn report_member(&mut self, handle: &Handle) -> bool {
+        let view = handle.latest();
+        let has_state = view.index > Index(0) || self.exchange.report().running().is_some();
+        if has_state {
+            self.exchange.report_from(ReportSource::Running(handle.clone()));
+            self.check_restored(&view.cluster);
+        }
+        has_state
+    }
+
+    /// Waits for the leader to send something to a member with an empty log. Returns `false` if it must start again.
+    pub(super) async fn await_state(&mut self, handle: &Handle) -> bool {
+        let (time, pause) = (self.host.time().clone(), self.interval / 10);
+        let arrival = async {
+            while handle.latest().index == Index(0) {
+                time.sleep(pause).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = arrival => {}
+            () = self.until_unwanted(handle) => return false,
+        }
+        self.report_member(handle)
+    }
+
+    async fn until_unwanted(&mut self, handle: &Handle) {
+        let id = handle.status().id;
+        while self.exchange.copies.requested.get().is_none() {
+            // The leader waits for a learner that fetches, however long that takes.
+            let is_fetching = !handle.is_snapshot_refused();
+            self.announce(MemberStage::Empty { id, has_served: true, is_fetching });
+            let survey = self.survey(None).await;
+            let signs = &self.surveyor.signs;
+            if is_abandoned(id, &survey) || signs.twin(id).is_some_and(|it| it.is_proven) {
+                self.logger.warn("restarting: this member cannot join under its id", &[]);
+                return self.settings.restart.trigger();
+            }
+            let activity = match survey.reports.values().any(Report::may_be_led) {
+                true if is_fetching => format!("joining as member {id}"),
+                true => NO_ROOM.into(),
+                false => signs.wait_for_leader(&survey).to_string(),
+            };
+            self.show(&survey, None, activity);
+            self.pause().await;
+        }
+        self.exchange.must_recover.set(true);
+    }
+
+    /// The member list of a member that has joined, until it has its own.
+    pub(super) fn informed_cluster(&self) -> Option<&Cluster> {
+        Some(&self.last_survey.as_ref()?.best_informed()?.cluster)
+    }
+
     /// A flag never replaces data. It would take effect after a total loss, so the cluster is not at rest.
-    pub(super) fn check_restored(&mut self, cluster: &Cluster) {
+    fn check_restored(&mut self, cluster: &Cluster) {
         if self.settings.restore_from.as_ref().is_some_and(|request| !request.is_done(cluster)) {
             self.logger.warn(NOT_RESTORED, &[]);
             self.notice = NOT_RESTORED;

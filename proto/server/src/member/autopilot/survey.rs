@@ -194,6 +194,9 @@ async fn ask_peer(
 ) -> Option<(String, Option<Connection>, io::Result<SurveyAnswer>)> {
     let (host, (_, place)) = (&exchange.host, urls::target(&url)?);
     let known = host.address(&place);
+    if connection.take_if(|it| !it.is_open()).is_some() {
+        exchange.claims.borrow_mut().on_hang_up(&url);
+    }
     let asked = ask(host, &url, exchange.request_headers(), &mut connection);
     let answer = host.time().within(exchange.timeout, asked).await;
     let answer = answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));

@@ -61,6 +61,10 @@ impl StatePublisher {
         self.shared.lacks_room.store(lacks_room, std::sync::atomic::Ordering::Relaxed);
     }
 
+    pub(super) fn set_snapshot_refused(&self, is_refused: bool) {
+        self.shared.is_snapshot_refused.store(is_refused, std::sync::atomic::Ordering::Relaxed);
+    }
+
     pub(super) fn has_spare_copy(&self) -> bool {
         self.shared.has_spare_copy.load(std::sync::atomic::Ordering::Relaxed)
     }

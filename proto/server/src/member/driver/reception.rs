@@ -12,10 +12,10 @@ use crate::member::links::next_piece;
 use crate::peer::snapshot::SnapshotAnnouncement;
 use crate::peer::{DatabasePart, PeerInput};
 use bytes::Bytes;
-use keel_core::Planner;
 use keel_core::mvcc::Chunk;
 use keel_core::node::Restored;
 use keel_core::state::{ReceivedChunk, Reception, StateDecoder};
+use keel_core::{Instant, Planner};
 use keel_host::Time;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,6 +28,8 @@ const BATCHES_MAX: usize = 2;
 
 /// The leader sends a refused snapshot again at once, so a full disk delays its refusal.
 const REFUSAL_DELAY: Duration = Duration::from_secs(3);
+/// How long a member that joins refuses further snapshots after one has not fitted, unless it gets more room.
+const SHORTAGE_PAUSE: Duration = Duration::from_secs(300);
 
 const REPLACED: &str = "another snapshot has begun";
 const NO_ROOM: &str = "the disk has no room for the snapshot: free space on it";
@@ -54,12 +56,31 @@ pub(super) struct Receptions {
     waiting: VecDeque<StoredReply>,
     /// The index is built on one of their threads.
     threads: Passwords,
+    /// When the last reception began, and the free bytes then.
+    begun: (Instant, u64),
+    /// Whether it has not fitted.
+    pub(super) was_refused: bool,
 }
 
 impl Receptions {
     pub(in crate::member) fn new(threads: Passwords) -> Receptions {
         let (sender, calls) = mpsc::unbounded_channel();
-        Receptions { calls, sender, waiting: VecDeque::new(), threads }
+        Receptions {
+            calls,
+            sender,
+            waiting: VecDeque::new(),
+            threads,
+            begun: (Instant(0), 0),
+            was_refused: false,
+        }
+    }
+
+    /// Whether another download would only load the leader.
+    pub(super) fn lacks_room(&self, now: Instant, free_bytes: u64) -> bool {
+        let (begun, had) = self.begun;
+        self.was_refused
+            && free_bytes < had.saturating_add(BATCH_BYTES as u64)
+            && now.since(begun) < SHORTAGE_PAUSE
     }
 
     /// Begins a reception, which ends the one before.
@@ -67,7 +88,9 @@ impl Receptions {
         &mut self,
         planner: &mut Planner,
         metrics: Metrics,
+        (now, free_bytes): (Instant, u64),
     ) -> ReceptionTask {
+        (self.begun, self.was_refused) = ((now, free_bytes), false);
         self.waiting.clear();
         let (driver, threads) = (self.sender.clone(), self.threads);
         ReceptionTask { reception: planner.begin_reception(), driver, threads, metrics }
@@ -93,6 +116,7 @@ impl Receptions {
 
     /// Tells the task of a reception that the disk has no room for it.
     pub(super) fn refuse(&mut self) {
+        self.was_refused = true;
         self.waiting.drain(..).for_each(|reply| drop(reply.send(Err(NO_ROOM))));
     }
 
@@ -101,6 +125,13 @@ impl Receptions {
         // The task may have failed since.
         let _ = self.waiting.pop_front().expect("each batch has a caller").send(Ok(chunks));
     }
+}
+
+/// Refuses a snapshot without reading it.
+pub(super) async fn refuse_unread(time: impl Time, answer: oneshot::Sender<Result<(), String>>) {
+    time.sleep(REFUSAL_DELAY).await;
+    // The sender may be gone.
+    let _ = answer.send(Err(NO_ROOM.into()));
 }
 
 /// Receives one state.
@@ -166,11 +197,8 @@ impl ReceptionTask {
     }
 }
 
-/// Decodes a state, for raft or for a start. `store` begins to write a batch, and yields it as it lies on the disk.
-pub(in crate::member) async fn receive_state<
-    E: From<&'static str>,
-    F: Future<Output = Result<Vec<Chunk>, E>>,
->(
+/// Decodes a state. `store` begins to write a batch, and yields it as it lies on the disk.
+async fn receive_state<E: From<&'static str>, F: Future<Output = Result<Vec<Chunk>, E>>>(
     mut next_piece: impl AsyncFnMut() -> Result<Option<Bytes>, E>,
     mut store: impl FnMut(Vec<ReceivedChunk>) -> F,
 ) -> Result<(StateDecoder, Vec<Chunk>), E> {

@@ -1,13 +1,13 @@
 //! The driver's part in receiving a snapshot.
 
 use super::Driver;
-use super::reception::ReceptionCall;
+use super::reception::{ReceptionCall, refuse_unread};
 use crate::member::links::{DatabaseImport, receive_database};
 use crate::peer::DatabasePart;
 use crate::peer::snapshot::SnapshotAnnouncement;
-use keel_core::Instant;
 use keel_core::state::StateDecoder;
-use keel_host::{Failure, Host};
+use keel_core::{Index, Instant};
+use keel_host::{Failure, Host, Time};
 use tokio::sync::{mpsc, oneshot};
 
 impl<H: Host> Driver<H> {
@@ -22,7 +22,13 @@ impl<H: Host> Driver<H> {
         let (host, (inputs, metrics)) = (self.links.host(), self.links.inputs_and_metrics());
         let (time, (planner, disk)) = (host.time().clone(), self.files.planner_and_disk());
         if StateDecoder::recognizes(&first) {
-            let task = self.receptions.begin(planner, metrics);
+            let (now, free) = (time.now(), disk.free_space().state());
+            // A member with a log may be freeing space, or need a smaller snapshot next.
+            if self.node.last_entry().1 == Index(0) && self.receptions.lacks_room(now, free) {
+                return host.spawn(refuse_unread(time, answer));
+            }
+            self.publisher.set_snapshot_refused(false);
+            let task = self.receptions.begin(planner, metrics, (now, free));
             return host.spawn(task.run(time, announced, (first, pieces), answer));
         }
         let run = |job| disk.run_with_spill(job);
@@ -46,6 +52,7 @@ impl<H: Host> Driver<H> {
                 );
             }
             ReceptionCall::End(reception, result) => {
+                self.publisher.set_snapshot_refused(self.receptions.was_refused);
                 let before = self.node.lineage();
                 self.step_peer_input(now, result)?;
                 let installed_as = Some(self.node.lineage()).filter(|lineage| *lineage != before);

@@ -7,8 +7,7 @@ mod room;
 pub use read::InitialState;
 
 use super::failure::AttemptError;
-use super::repair::FetchError;
-use super::{join, peer_reports, rejoin, repair};
+use super::{join, peer_reports, rejoin};
 use crate::member::autopilot::{PeerHost, Pilot, label_files, label_of, outcome};
 use crate::member::config::{AutopilotConfig, Config, InitialMembership};
 use crate::member::links::member_list;
@@ -29,7 +28,7 @@ use keel_core::startup::{
 };
 use keel_core::state::Checkpoint;
 use keel_core::wal::LogOwner;
-use keel_core::{Instant, NodeId, Planner, Term, Write};
+use keel_core::{HardState, Index, Instant, NodeId, Planner, Term, Write};
 use keel_host::storage::{Storage, install};
 use keel_host::{Failure, Host, Logger, Time};
 use keel_wire::files::restore::raised;
@@ -43,8 +42,38 @@ use std::time::Duration;
 /// The pause between two attempts at a repair.
 const REPAIR_PAUSE: Duration = Duration::from_secs(1);
 
-/// A member's first log write and checkpoint.
-pub(super) type FirstState = (Write, Arc<Checkpoint>);
+/// What a member's first files get.
+struct FirstFiles {
+    id: NodeId,
+    write: Write,
+    origin: Origin,
+}
+
+enum Origin {
+    /// The first state of a new cluster.
+    Bootstrap(Arc<Checkpoint>),
+    /// No state: the member joins this cluster, which has reached this commit index.
+    Join(Cluster, Index),
+}
+
+impl FirstFiles {
+    /// The term keeps a later start from taking the empty log for an interrupted bootstrap. No leader has it.
+    fn of_join(id: NodeId, cluster: Cluster, commit: Index) -> FirstFiles {
+        let hard = Some(HardState { term: Term(1), ..HardState::default() });
+        FirstFiles {
+            id,
+            write: Write { hard, ..Write::default() },
+            origin: Origin::Join(cluster, commit),
+        }
+    }
+
+    fn cluster(&self) -> &Cluster {
+        match &self.origin {
+            Origin::Bootstrap(state) => &state.cluster,
+            Origin::Join(cluster, _) => cluster,
+        }
+    }
+}
 
 /// Runs the machine to its end.
 pub(in crate::member) async fn load(
@@ -120,11 +149,9 @@ struct Kept {
     introduced: Option<(NodeId, Cluster)>,
     import: Option<Box<PendingImport>>,
     member: Option<ReadMember>,
-    fetched: Option<(NodeId, FirstState)>,
+    fetched: Option<FirstFiles>,
     /// Why the last fetch has failed, if it was for lack of disk space.
     shortage: Option<RoomShortage>,
-    /// Whether the fetched state is a peer's.
-    is_from_peer: bool,
     /// What the files in place hold, if they were read.
     label: CopyLabel,
     /// Whether they have come from the quarantine.
@@ -217,21 +244,18 @@ impl Starter<'_> {
     }
 
     async fn inspect(&mut self) -> Result<StartEvent, Failure> {
-        // Without the autopilot, version 0.2.0 ran beside the autopilot's texts and let them go stale.
-        let is_of_repair = |text: &str| {
-            matches!(StartStage::decode(Some(text), false), Some(StartStage::Rejoining(_)))
-        };
-        let text =
-            self.disk.autopilot_note()?.filter(|it| self.pilot.is_some() || is_of_repair(it));
-        let stage = StartStage::decode(text.as_deref(), self.disk.is_unsettled());
-        let stage = stage.ok_or_else(|| Failure::new(refusal::DAMAGED_RECORD))?;
+        let stage = self.stage()?;
         if let Some(pilot) = &self.pilot {
             pilot.load_copies(self.disk).await;
         }
         let files = self.disk.list()?;
         let has_log = files.iter().any(|(file, _)| matches!(file, File::Segment(_)));
         let contents = if has_log || has_etcd_files(self.disk)? {
-            DirContents::Member
+            if has_log || self.disk.is_unsettled() {
+                DirContents::Member
+            } else {
+                DirContents::EtcdFiles
+            }
         } else {
             match self.disk.check() {
                 Err(failure) if !failure.is_damage() => return Err(failure),
@@ -244,6 +268,18 @@ impl Starter<'_> {
             join::check_advertised(&self.host.runtime, self.config).await?;
         }
         Ok(StartEvent::Inspected { stage, contents, now: self.host.time().unix().as_secs() })
+    }
+
+    /// Without the autopilot, a member goes on only with its own repair. It leaves a fence for the autopilot's return.
+    fn stage(&self) -> Result<StartStage, Failure> {
+        let (text, is_marked) = (self.disk.autopilot_note()?, self.disk.is_unsettled());
+        match StartStage::decode(text.as_deref(), is_marked) {
+            Some(stage) if self.pilot.is_some() || stage.is_repair() => Ok(stage),
+            None if self.pilot.is_some() => Err(Failure::new(refusal::DAMAGED_RECORD)),
+            _ if is_marked => Ok(StartStage::Repairing),
+            Some(StartStage::Fenced(_)) | None => Ok(StartStage::Settled),
+            Some(stage) => Ok(stage),
+        }
     }
 
     async fn read(&mut self) -> Result<StartEvent, Failure> {
@@ -275,7 +311,8 @@ impl Starter<'_> {
         (self.kept.label.cluster, self.kept.label.last) =
             (member.owner.0, member.boot.last_entry());
         member.compare_with_peers(&self.host.runtime, config, logger).await?;
-        Ok(StartEvent::Intact(self.kept.member.insert(member).summary()))
+        let has_copies = self.pilot.as_ref().is_some_and(|pilot| pilot.has_copies());
+        Ok(StartEvent::Intact(self.kept.member.insert(member).summary(has_copies)))
     }
 
     /// Files that could be read differ from the peers', and files that do not belong together have no single owner.
@@ -318,25 +355,15 @@ impl Starter<'_> {
         self.config.autopilot.as_ref().expect("only the autopilot restores")
     }
 
-    async fn fetch(&mut self, source: StateSource) -> Result<(NodeId, FirstState), AttemptError> {
-        let (host, config) = (self.host, self.config);
+    async fn fetch(&mut self, source: StateSource) -> Result<FirstFiles, AttemptError> {
+        let config = self.config;
         // Its memory is needed for the new state.
         let former =
             self.kept.member.take().filter(|_| matches!(source, StateSource::Recover { .. }));
-        self.kept.is_from_peer =
-            matches!(source, StateSource::Join { .. } | StateSource::Repair { .. });
         let (id, cluster, members, state) = match source {
-            StateSource::Join { id, cluster, peer, url } => {
-                self.show(format!("joining, with the state of {url}"));
-                let state = repair::copy(host, self.disk, config, (cluster, id), peer, &url).await;
-                let unread =
-                    |why: FetchError| why.during(&format!("waiting for the state of {url}"));
-                return Ok((id, state.map_err(unread)?));
-            }
-            StateSource::Repair { id, cluster } => {
+            StateSource::Join { id, cluster, commit } => {
                 self.show(format!("joining as member {id}"));
-                let state = repair::fetch(host, self.disk, config, id, &cluster).await;
-                return Ok((id, state.map_err(|why| why.during("waiting to be repaired"))?));
+                return Ok(FirstFiles::of_join(id, cluster, commit));
             }
             StateSource::Bootstrap { id, cluster, members } => {
                 (id, cluster, members, empty_state())
@@ -372,39 +399,43 @@ impl Starter<'_> {
             ("revision", state.kv.revision().into()),
         ];
         self.logger.info("bootstrapping a cluster", &fields);
-        Ok((id, first_state(&state, cluster, members)))
+        let (write, state) = first_state(&state, cluster, members);
+        Ok(FirstFiles { id, write, origin: Origin::Bootstrap(state) })
     }
 
     async fn install(&mut self, phase: StartPhase) -> Result<(), Failure> {
-        // If this fails, the copy is merely never deleted.
-        self.label_as_repaired().await;
-        let (node, (write, state)) = self.kept.fetched.take().expect("a state was fetched");
-        let aside = self.kept.quarantine.as_str();
-        let mut fields = vec![("index", state.index.0.into())];
-        fields.extend((phase == StartPhase::Repairing).then(|| ("damaged-data", aside.into())));
-        let options = FileOptions { cluster: state.cluster.id, node, ..self.config.files };
+        let files = self.kept.fetched.take().expect("the files were prepared");
+        let options =
+            FileOptions { cluster: files.cluster().id, node: files.id, ..self.config.files };
         let heir = self.pilot.as_ref().filter(|_| self.config.way_back.is_none());
-        let rollback = heir.and_then(|pilot| pilot.inherited_rollback(phase, &state.cluster));
-        install(self.disk, Planner::create(options), write, Some(state)).await?;
+        let rollback = heir.and_then(|pilot| pilot.inherited_rollback(phase, files.cluster()));
+        let state = match files.origin {
+            Origin::Bootstrap(state) => Some(state),
+            Origin::Join(cluster, commit) => {
+                // If this fails, the copy is merely never deleted.
+                self.label_as_repaired(files.id, commit).await;
+                let fields = [("local-member-id", files.id.to_string().into())];
+                self.logger.info("joining the cluster with an empty log", &fields);
+                self.kept.introduced = Some((files.id, cluster));
+                None
+            }
+        };
+        install(self.disk, Planner::create(options), files.write, state).await?;
         if let Some(minor) = rollback {
             rollback::inherit(self.disk, minor)?;
         }
         if let Some(pilot) = self.pilot.as_ref().filter(|_| self.kept.known_owner.is_some()) {
             pilot.load_copies(self.disk).await;
         }
-        if self.kept.is_from_peer {
-            self.logger.info("fetched the state from the other members", &fields);
-        }
         Ok(())
     }
 
-    /// Notes in the newest copy that the fetched state continues its history.
-    async fn label_as_repaired(&self) -> Option<()> {
-        let is_repair = self.kept.is_from_peer && !self.kept.quarantine.is_empty();
-        let owner = self.kept.known_owner.filter(|_| is_repair)?;
-        let (quarantine, (id, (_, state))) = (self.disk.quarantine()?, self.kept.fetched.as_ref()?);
+    /// Notes in the newest copy that the cluster, which has this commit index, continues its history.
+    async fn label_as_repaired(&self, id: NodeId, commit: Index) -> Option<()> {
+        let owner = self.kept.known_owner.filter(|_| !self.kept.quarantine.is_empty())?;
+        let quarantine = self.disk.quarantine()?;
         let copy = outcome(quarantine.list()).await.ok()?.pop()?;
-        let label = label_of(&copy).after_repair(owner, *id, state.index)?;
+        let label = label_of(&copy).after_repair(owner, id, commit)?;
         outcome(quarantine.relabel(copy.number, label.encode())).await.ok()
     }
 
@@ -432,11 +463,11 @@ impl Starter<'_> {
 
     /// Returns what peers without the autopilot are told.
     fn announce(&self, stage: MemberStage) -> LogState {
-        let is_empty = matches!(stage, MemberStage::Empty { .. });
+        let may_be_new = matches!(stage, MemberStage::Empty { has_served: false, .. });
         if let Some(pilot) = &self.pilot {
             pilot.announce(stage);
         }
-        if is_empty { LogState::Empty } else { LogState::Repairing }
+        if may_be_new { LogState::Empty } else { LogState::Repairing }
     }
 
     fn announce_member(&self) {
@@ -455,7 +486,7 @@ impl Starter<'_> {
             pilot.show_starting(reason);
             return pilot.pause().await;
         }
-        if phase == StartPhase::Repairing {
+        if phase != StartPhase::Probing {
             // A shortage was logged when it was found.
             if self.kept.shortage.as_ref().is_none_or(|it| it.reason != reason) {
                 let fields = [("error", reason.into()), ("advice", refusal::STALLED_REPAIR.into())];

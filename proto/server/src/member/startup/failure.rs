@@ -12,9 +12,6 @@ pub(super) enum AttemptError {
     /// A retry may succeed.
     #[error("{0}")]
     Transient(String),
-    /// A retry may succeed once the disk has more room.
-    #[error("the download has filled the disk")]
-    NoRoom,
     /// No retry will succeed.
     #[error(transparent)]
     Permanent(#[from] Failure),

@@ -1,7 +1,7 @@
 //! From a directory and flags to a running server.
 //!
 //! ```text
-//!   server ─► engine ─► actions (recovery | import | join | repair), as `core/src/startup` decides
+//!   server ─► engine ─► actions (recovery | import | join | rejoin), as `core/src/startup` decides
 //!      │        └─► the driver
 //!      └─► the shards
 //! ```
@@ -14,5 +14,4 @@ mod peer_reports;
 mod recovery;
 pub mod registry;
 mod rejoin;
-mod repair;
 pub(super) mod server;

@@ -25,7 +25,7 @@ pub(super) async fn ask_all<H: Host>(
     config: &Config,
     phase: StartPhase,
 ) -> Vec<AskedPeer> {
-    let flags = initial_flags(config);
+    let (flags, is_repair) = (initial_flags(config), phase != StartPhase::Probing);
     let at = |url: &String| Member { peer_urls: vec![url.clone()], ..Member::default() };
     let named = config.cluster.members.values().cloned().chain(config.repair_from.iter().map(at));
     let (mut unasked, mut asked) = (VecDeque::from_iter(named), Vec::<AskedPeer>::new());
@@ -37,13 +37,12 @@ pub(super) async fn ask_all<H: Host>(
         }
         let report = ask(host, config, &member).await;
         let list = report.as_ref().and_then(|report| report.list.as_ref());
-        let with_me = list.filter(|list| {
-            phase == StartPhase::Repairing || list.members.values().any(|it| flags.is_me(it))
-        });
+        let with_me =
+            list.filter(|list| is_repair || list.members.values().any(|it| flags.is_me(it)));
         unasked.extend(with_me.into_iter().flat_map(|list| list.members.values().cloned()));
         asked.push((member, report));
     }
-    if phase == StartPhase::Repairing {
+    if is_repair {
         // Its own URL may lead to another machine, which still runs as this member.
         let me = Member { peer_urls: flags.advertised, ..Member::default() };
         asked.extend(ask(host, config, &me).await.map(|report| (me, Some(report))));

@@ -1,10 +1,9 @@
-//! Sends the membership changes by which a member replaces its id (core/src/startup/rejoin.rs).
+//! Sends the membership changes by which a member replaces its id (core/src/startup/join.rs).
 
 use crate::member::autopilot::PeerHost;
 use crate::member::config::Config;
 use crate::peer::headers::PeerIdentity;
 use http::{HeaderValue, Method, StatusCode, header};
-use keel_core::members::Member;
 use keel_core::raft::{Body, ChangeStep, Message};
 use keel_core::startup::RejoinProposal;
 use keel_core::{Payload, Term, Ticket};
@@ -24,18 +23,17 @@ pub(super) async fn propose(
     proposal: &RejoinProposal,
     logger: &Logger,
 ) -> Result<(), String> {
-    let RejoinProposal { rejoin, step, urls, peer: (_, peer) } = proposal;
-    let me = Member { peer_urls: urls.clone(), learner: rejoin.is_learner, ..Member::default() };
+    let RejoinProposal { me: (id, me), step, peer: (_, peer), .. } = proposal;
     let context = match step {
         ChangeStep::Remove(old) => {
             let fields = [
                 ("old-member-id", old.to_string().into()),
-                ("new-member-id", rejoin.id.to_string().into()),
+                ("new-member-id", id.to_string().into()),
             ];
             logger.warn("this member has lost its files, and asks for a new id", &fields);
             String::new()
         }
-        _ => members::member_json(rejoin.id, &me),
+        _ => members::member_json(*id, me),
     };
     let (bytes, change) = convert::change(Ticket::default(), *step, &context);
     let body = Body::Propose { payloads: vec![Payload::Change { bytes, change }] };
@@ -64,12 +62,12 @@ async fn post(
     proposal: &RejoinProposal,
     message: &Message,
 ) -> io::Result<StatusCode> {
-    let RejoinProposal { rejoin, peer: (peer, _), .. } = *proposal;
+    let RejoinProposal { cluster, me: (member, _), peer: (peer, _), .. } = *proposal;
     // With its URLs, the peer would keep a link to a sender that is no member.
-    let me = PeerIdentity { cluster: rejoin.cluster, member: rejoin.id, peer_urls: [].into() };
+    let me = PeerIdentity { cluster, member, peer_urls: [].into() };
     let mut headers = me.request_headers(peer);
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/protobuf"));
     let (mut connection, body) =
-        (Connection::open(host, url).await?, full(raft::bytes(rejoin.id, peer, message)));
+        (Connection::open(host, url).await?, full(raft::bytes(member, peer, message)));
     Ok(connection.send(Method::POST, raft::path(message), headers, body).await?.status())
 }

@@ -9,6 +9,7 @@ use crate::judge::invariants::losses::check_nothing_lost;
 use crate::language::CoveragePoint;
 use crate::machine::member::name;
 use crate::run::Violation;
+use keel_core::Index;
 use keel_core::startup::StartStage;
 use serde_json::Value;
 
@@ -16,7 +17,14 @@ impl Fleet<'_> {
     pub(super) fn observe(&mut self) -> Result<(), Violation> {
         for at in 0..self.declared.len() {
             let machine = self.machine(at);
-            machine.lines(&self.world.context).lines().for_each(|line| self.read(&machine, line));
+            let lines = machine.lines(&self.world.context);
+            lines.lines().for_each(|line| self.read(&machine, line));
+            // An old copy has overwritten its successor's volume, so the operator does what it advises.
+            if lines.contains("start this one on an empty") && machine.autopilot.borrow().is_some() {
+                self.log(&format!("-- {} is emptied", machine.name()));
+                self.wipe(at);
+                self.start(at);
+            }
             self.follow(&machine)?;
             self.world.film(&machine);
             self.world.check_power(&machine);
@@ -90,7 +98,8 @@ impl Fleet<'_> {
         let Some(handle) = &*machine.handle.borrow() else { return Ok(()) };
         let (status, looked) =
             (handle.status(), machine.looked.borrow().as_ref().map(|it| it.index));
-        if looked == Some(status.applied) {
+        // One that has joined holds nothing until the leader has sent it something.
+        if looked == Some(status.applied) || status.applied == Index(0) {
             return Ok(());
         }
         let (view, mut ledger) = (handle.latest(), self.ledger.borrow_mut());

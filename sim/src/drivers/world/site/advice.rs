@@ -37,7 +37,7 @@ enum Remedy {
 /// The words for each, in the order in which they are tried.
 const REMEDIES: [(Remedy, &[&str]); 18] = [
     (Remedy::StopTwin, &["stop the unwanted machine"]),
-    (Remedy::EmptyCopy, &["if it is a copy, empty", "if they are copies"]),
+    (Remedy::EmptyCopy, &["if it is a copy, empty", "if they are copies", "start this one on an empty"]),
     (Remedy::EmptyStray, &["start them on empty data directories"]),
     (Remedy::Update, &["etcdctl member update"]),
     (Remedy::Confirm, &["recover --moved"]),
@@ -58,7 +58,7 @@ const REMEDIES: [(Remedy, &[&str]); 18] = [
     (Remedy::Adopt, &["runs without the autopilot", "with the autopilot"]),
     (Remedy::Recover, &["autopilot recover`", "recover --lost"]),
     (Remedy::OptIn, &["--autopilot-found-alone"]),
-    (Remedy::EmptyNamed, &["without its data directory", "copy of another one: empty it"]),
+    (Remedy::EmptyNamed, &["without its data directory"]),
     (Remedy::Restart, &["restart this", "restart the members that are left"]),
     (Remedy::RestartTwin, &["restart the second"]),
     (Remedy::RestartCopy, &["restart it to use these files"]),

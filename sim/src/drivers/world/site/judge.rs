@@ -77,6 +77,13 @@ impl Site<'_> {
 
     fn follow_member(&mut self, machine: &Machine, status: Status) -> Result<(), Violation> {
         let (at, looked) = (machine.at, machine.looked.borrow().as_ref().map(|it| it.index));
+        // One that has joined under its recorded id holds nothing until the leader has sent it something.
+        let volume = &self.records.volumes[at];
+        if status.applied.0 == 0 && volume.member.is_none() && volume.id() == Some(status.id) {
+            let now = self.now();
+            self.records.ran_until.insert(status.id, now);
+            return Ok(());
+        }
         if looked != Some(status.applied) {
             let view = machine.handle.borrow().as_ref().expect("it runs").latest();
             if looked.is_none() {

@@ -9,7 +9,7 @@ use keel_core::members::Cluster;
 use keel_core::node::Restored;
 use keel_core::planner::Recovered;
 use keel_core::startup::FoundMember;
-use keel_core::{Boot, HardState, NodeId, Planner, Term};
+use keel_core::{Boot, HardState, Index, NodeId, Planner, Term};
 use keel_host::storage::Disk;
 use keel_host::{AnyHost, Failure, Logger};
 use keel_wire::files::bbolt::check_names;
@@ -85,7 +85,7 @@ impl ReadMember {
         check.at_start(config, &self.boot).await
     }
 
-    pub(super) fn summary(&self) -> FoundMember {
+    pub(super) fn summary(&self, has_copies: bool) -> FoundMember {
         let (_, id) = self.owner;
         let is_removed = self.boot.mentions_removal(id) && is_removed(&self.boot, id);
         FoundMember {
@@ -93,6 +93,8 @@ impl ReadMember {
             is_corrupt: self.boot.is_corrupt(id),
             is_removed,
             is_sole_voter: self.boot.is_sole_voter(id),
+            has_empty_log: self.boot.last_entry().1 == Index(0),
+            has_copies,
         }
     }
 

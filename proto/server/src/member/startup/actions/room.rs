@@ -1,23 +1,23 @@
-//! The disk space for a member's new state. The copies that earlier repairs have left give way to it.
+//! The disk space for a member's new files. The copies that earlier repairs have left give way to it.
 
-use super::{FirstState, Starter};
+use super::{FirstFiles, Origin, Starter};
 use crate::member::autopilot::outcome;
 use crate::member::monitor::holders::delete_copy;
 use crate::member::startup::failure::AttemptError;
+use keel_core::Instant;
 use keel_core::autopilot::CopyLabel;
 use keel_core::disk_budget::{Demand, DiskBudget, Shortfall, SpacePriority};
 use keel_core::members::Cluster;
 use keel_core::startup::{StartEvent, StartPhase, StateSource};
-use keel_core::{Instant, NodeId};
 use keel_host::{Failure, Host, Time};
 use std::time::Duration;
 
-/// How long a member that lacks room waits for more before it fetches the state again. The state may have shrunk, or
-/// another program may have filled the disk only during the download. The pause doubles up to the limit.
+/// How long a member that lacks room waits for more before it tries again, with a backup that may have shrunk. The pause
+/// doubles up to the limit.
 const REFETCH_PAUSE_MIN: Duration = Duration::from_secs(10);
 const REFETCH_PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// A state has not fitted. Another download would only load the peers, until there is more room.
+/// A state has not fitted. Another download would only load the archive, until there is more room.
 pub(super) struct RoomShortage {
     /// The free bytes with which it may fit.
     needed: u64,
@@ -27,7 +27,7 @@ pub(super) struct RoomShortage {
 }
 
 impl Starter<'_> {
-    /// A repair needs room for its first record, and for a download of unknown size. So copies go as soon as the peers
+    /// A repair needs room for its first record, and for a state of unknown size. So copies go as soon as the peers
     /// have answered, if twice the member's former files would not fit.
     pub(super) async fn make_room_for_repair(&mut self, answers: &StartEvent) -> Option<()> {
         let lists: Vec<&Cluster> = match answers {
@@ -56,34 +56,29 @@ impl Starter<'_> {
         if let Some(shortage) = &self.kept.shortage {
             return Ok(StartEvent::Failed(shortage.reason.clone()));
         }
-        let (missing, why) = match self.fetch(source).await {
-            Ok(fetched) => match self.keep_if_it_fits(fetched).await {
-                Ok(()) => return Ok(StartEvent::Done),
-                Err(Shortfall { needed, free, .. }) => {
-                    // The free space would mislead: it grows when the fetched copy is dropped.
-                    let mebibytes = (needed - free).div_ceil(1 << 20);
-                    (needed - free, format!("free another {mebibytes} MiB of disk space"))
-                }
-            },
-            // The state is written once more beside its download.
-            Err(why @ AttemptError::NoRoom) => {
-                (free.max(1), format!("{why}: free twice the store's size of disk space"))
-            }
+        let files = match self.fetch(source).await {
+            Ok(files) => files,
             Err(AttemptError::Transient(why)) => return Ok(StartEvent::Failed(why)),
             Err(AttemptError::Permanent(failure)) => return Err(failure),
         };
+        let Err(shortfall) = self.keep_if_it_fits(files).await else { return Ok(StartEvent::Done) };
+        // The free space would mislead: it grows when the fetched copy is dropped.
+        let missing = shortfall.needed - shortfall.free;
+        let why = format!("free another {} MiB of disk space", missing.div_ceil(1 << 20));
         let pause = last.map_or(REFETCH_PAUSE_MIN, |last| REFETCH_PAUSE_MAX.min(last.pause * 2));
         self.await_room(phase, free.saturating_add(missing), pause, &why)
     }
 
     /// Otherwise each start would quarantine another incomplete state.
-    async fn keep_if_it_fits(&mut self, fetched: (NodeId, FirstState)) -> Result<(), Shortfall> {
-        let (_, (_, state)) = &fetched;
-        let data = state.kv.usage().in_use.cast_unsigned();
+    async fn keep_if_it_fits(&mut self, files: FirstFiles) -> Result<(), Shortfall> {
+        let data = match &files.origin {
+            Origin::Bootstrap(state) => state.kv.usage().in_use.cast_unsigned(),
+            Origin::Join(..) => 0,
+        };
         // The last state file may stay nearly empty.
         let needed = data + data.min(self.config.files.state_bytes);
-        self.make_room(needed, &[&state.cluster]).await?;
-        self.kept.fetched = Some(fetched);
+        self.make_room(needed, &[files.cluster()]).await?;
+        self.kept.fetched = Some(files);
         Ok(())
     }
 
@@ -99,12 +94,11 @@ impl Starter<'_> {
         let mut reason = format!(
             "{at}: cannot write the member's new state: {why}, for example by moving any member.damaged-N to another disk"
         );
-        match phase {
-            // Only a process that runs can delete its copies for the operator.
-            StartPhase::Vacant => reason += "; see `etcdctl autopilot quarantine list`",
-            StartPhase::Repairing => {}
-            _ => return Err(Failure::new(reason)),
+        if phase != StartPhase::Vacant {
+            return Err(Failure::new(reason));
         }
+        // Only a process that runs can delete its copies for the operator.
+        reason.extend(self.pilot.as_ref().map(|_| "; see `etcdctl autopilot quarantine list`"));
         let fields = [("error", reason.as_str().into())];
         self.logger.warn("waiting for disk space for this member's new state", &fields);
         let since = self.host.time().now();
