@@ -67,10 +67,17 @@ pub fn wait_for_leader(survey: &Survey) -> Wait {
     let is_majority = |counts: &dyn Fn(NodeId) -> bool| {
         cluster.voters().filter(|(id, _)| counts(*id)).count() >= majority(cluster.voters().count())
     };
+    // A member votes while it waits for its first state.
+    let has_joined = |id| {
+        let mut stages = survey.reports.values().map(|it| &it.stage);
+        stages.any(
+            |it| matches!(it, MemberStage::Empty { id: own, is_fetching: true, .. } if *own == id),
+        )
+    };
     let runs = |id| {
-        survey
-            .fellows(informed)
-            .any(|(url, it)| it.id == id && !is_unconfirmed(informed, (url, it)))
+        let mut fellows = survey.fellows(informed);
+        fellows.any(|(url, it)| it.id == id && !is_unconfirmed(informed, (url, it)))
+            || has_joined(id)
     };
     if informed.leader != NodeId::NONE || is_majority(&runs) {
         return Wait::Election;

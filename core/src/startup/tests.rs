@@ -328,8 +328,8 @@ fn a_lost_member_has_its_id_replaced_in_its_role_also_after_a_kill() {
     check(&format!("
         repair    | {resumes}(led led), propose(Remove), ask(led led), propose(Remove), wait, ask(without1 silent), wait,
                     ask(without1 without1), propose(AddVoter), ask(without1 drawn1), join
-        repair    | inspect(remnants), ask(learner1 learner1), record, ask(learner1 learner1), propose(Remove),
-                    ask(without1 without1), propose(AddLearner)
+        repair    | inspect(remnants), ask(learner1 learner1), record, quarantine, record, ask(learner1 learner1),
+                    propose(Remove), ask(without1 without1), propose(AddLearner)
         repair    | {resumes}(drawn1+served1 drawn1), record, ask(drawn1+served1 drawn1), propose(Remove)
         repair    | {resumes}(foreign+without1 foreign+without1), refuse(NotListed)
         autopilot | {plain}(empty etcd etcd), record(Place), propose(Remove), ask
@@ -344,7 +344,8 @@ fn a_lost_member_has_its_id_replaced_in_its_role_also_after_a_kill() {
 fn a_repair_waits_for_another_member_at_its_url_until_that_leads_to_itself() {
     check("
         repair | inspect(remnants), ask(led led / led), wait(give up), ask(led led), wait(give up),
-                 ask(led led / repairing), record, ask(led led / led), wait(give up), ask(led led / repairing), propose
+                 ask(led led / repairing), record, quarantine, record, ask(led led / led), wait(give up),
+                 ask(led led / repairing), propose
         ");
 }
 

@@ -241,7 +241,9 @@ fn a_repair_beside_etcds_with_passwords_needs_no_user() {
         let dir = temp_dir();
         let binaries = [peers.etcd.clone(), peers.etcd.clone(), ours()];
         let mut cluster = cluster(dir.path(), &binaries).await;
-        for command in [&["put", "k", "kept"][..], &["user", "add", "root:secret"], &["auth", "enable"]] {
+        for command in
+            [&["put", "k", "kept"][..], &["user", "add", "root:secret"], &["auth", "enable"]]
+        {
             cluster.members[0].ctl().ok(command);
         }
         let lost = &mut cluster.members[2];

@@ -136,6 +136,7 @@ impl Vetting {
             }
         };
         if let Some(successor) = successor(survey, leader) {
+            self.witness = Some(leader.clone());
             return self.wait_as(start, Withdraw(true), wait_for_holder(successor));
         }
         start.warn(warning, "reported-by", leader);

@@ -359,7 +359,8 @@ impl Exchange {
         trial.learn(&place, address);
         // With this member's URL the peer would check in return, and so on for ever.
         let headers = self.headers_naming(None);
-        let answer = trial.time().within(self.timeout, ask(&trial, &url, headers, &mut None)).await;
+        let answer =
+            trial.time().within(self.timeout, ask(&trial, &url, headers, (&mut None, || ()))).await;
         let has_answered = matches!(answer, Ok(Ok(it)) if !it.is_from_stranger(&self, &url));
         // A trial forgets an address that fails, and dials the name.
         let is_by_name = trial.address(&place).is_none();

@@ -194,10 +194,8 @@ async fn ask_peer(
 ) -> Option<(String, Option<Connection>, io::Result<SurveyAnswer>)> {
     let (host, (_, place)) = (&exchange.host, urls::target(&url)?);
     let known = host.address(&place);
-    if connection.take_if(|it| !it.is_open()).is_some() {
-        exchange.claims.borrow_mut().on_hang_up(&url);
-    }
-    let asked = ask(host, &url, exchange.request_headers(), &mut connection);
+    let on_hang_up = || exchange.claims.borrow_mut().on_hang_up(&url);
+    let asked = ask(host, &url, exchange.request_headers(), (&mut connection, on_hang_up));
     let answer = host.time().within(exchange.timeout, asked).await;
     let answer = answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let answer = answer.and_then(|it| it.check_claim(exchange, &url));
@@ -213,7 +211,7 @@ pub(super) async fn ask(
     host: &PeerHost,
     url: &str,
     headers: HeaderMap,
-    kept: &mut Option<Connection>,
+    (kept, on_hang_up): (&mut Option<Connection>, impl FnOnce()),
 ) -> io::Result<SurveyAnswer> {
     let call = async |mut connection: Connection| {
         let response = connection.send(Method::GET, REPORT_PATH, headers.clone(), Body::empty());
@@ -222,7 +220,7 @@ pub(super) async fn ask(
     // A peer closes its connections when it begins to run. It must hear this call all the same, or it would not
     // know of this process until the next survey, and let a twin start meanwhile.
     let on_kept = match kept.take() {
-        Some(connection) => call(connection).await.ok(),
+        Some(connection) => call(connection).await.inspect_err(|_| on_hang_up()).ok(),
         None => None,
     };
     let (response, connection) = match on_kept {

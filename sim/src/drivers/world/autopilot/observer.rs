@@ -20,7 +20,8 @@ impl Fleet<'_> {
             let lines = machine.lines(&self.world.context);
             lines.lines().for_each(|line| self.read(&machine, line));
             // An old copy has overwritten its successor's volume, so the operator does what it advises.
-            if lines.contains("start this one on an empty") && machine.autopilot.borrow().is_some() {
+            if lines.contains("start this one on an empty") && machine.autopilot.borrow().is_some()
+            {
                 self.log(&format!("-- {} is emptied", machine.name()));
                 self.wipe(at);
                 self.start(at);

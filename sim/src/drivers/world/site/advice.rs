@@ -37,7 +37,10 @@ enum Remedy {
 /// The words for each, in the order in which they are tried.
 const REMEDIES: [(Remedy, &[&str]); 18] = [
     (Remedy::StopTwin, &["stop the unwanted machine"]),
-    (Remedy::EmptyCopy, &["if it is a copy, empty", "if they are copies", "start this one on an empty"]),
+    (
+        Remedy::EmptyCopy,
+        &["if it is a copy, empty", "if they are copies", "start this one on an empty"],
+    ),
     (Remedy::EmptyStray, &["start them on empty data directories"]),
     (Remedy::Update, &["etcdctl member update"]),
     (Remedy::Confirm, &["recover --moved"]),
