@@ -382,8 +382,8 @@ pub(super) fn manual_restore_wait(survey: &Survey) -> Option<String> {
     (!urls.is_empty() && !has_begun).then(|| {
         format!(
             "waiting for the other members to be empty: this data directory was restored as a new \
-             cluster; to use it, stop {} and start them on empty data directories with the autopilot; \
-             to keep their data, empty this one",
+             cluster; to use it, stop {} and start them on empty data directories with the autopilot, \
+             or leave those that are gone for good out of --autopilot-peers; to keep their data, empty this one",
             urls.join(", ")
         )
     })
