@@ -81,6 +81,7 @@ impl Site<'_> {
         let volume = &self.records.volumes[at];
         if status.applied.0 == 0 && volume.member.is_none() && volume.id() == Some(status.id) {
             let now = self.now();
+            self.records.volumes[at].ran_until = now;
             self.records.ran_until.insert(status.id, now);
             return Ok(());
         }
