@@ -56,6 +56,25 @@ fn two_machines_with_one_name_do_not_take_turns() {
 }
 
 #[test]
+fn a_replacement_keeps_its_place_through_a_power_cycle() {
+    let text =
+        include_str!("../scenarios/autopilot/replaced_hosts_evict_nobody_after_a_power_cycle.txt");
+    let events = Scenario::parse(text).expect("it is valid").run().event_log;
+    let says = |what: &str| events.iter().any(|it| it.contains(what));
+    assert!(says("has replaced this one") && !says("n4: quarantined"), "{events:#?}");
+}
+
+#[test]
+fn a_wiped_voter_returns_although_a_learner_is_stuck() {
+    let text =
+        include_str!("../scenarios/autopilot/a_stuck_learner_gives_way_to_a_wiped_voter.txt");
+    let events = Scenario::parse(text).expect("it is valid").run().event_log;
+    let first = |what: &str| events.iter().position(|it| it.contains(what));
+    let order = ["removing the learner http://n4", "promoting http://n3", "-- heal"].map(first);
+    assert!(order[0].is_some() && order.is_sorted(), "{events:#?}");
+}
+
+#[test]
 fn equal_plans_give_equal_runs() {
     let text = "level autopilot\ntick 50ms\nthink 500ms\nrun 6s\nat 0s trip n1 5\nat 0s start all\n\
                 at 1s start all\nat 5s move n2\nat 5s forget n3\nat 5s start all\n";

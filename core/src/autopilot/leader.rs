@@ -147,9 +147,12 @@ impl Autopilot {
     }
 
     fn observe_losses(&mut self, now: Instant, survey: &Survey, cluster: &Cluster) {
+        let named = DesiredMembership::of_flags(cluster.id, survey).peers;
         self.lost.retain(|id, (url, _)| match cluster.members.get(id) {
             Some(member) => is_lost(survey, *id, member),
-            None => cluster.voters().all(|(_, it)| !it.peer_urls.contains(url)),
+            None => {
+                named.contains(url) && cluster.voters().all(|(_, it)| !it.peer_urls.contains(url))
+            }
         });
         for (id, member) in cluster.members.iter().filter(|(id, it)| is_lost(survey, **id, it)) {
             let url = member.peer_urls.iter().find(|url| survey.reports.contains_key(*url));
@@ -160,7 +163,9 @@ impl Autopilot {
     fn observe_learner(&mut self, now: Instant, survey: &Survey, cluster: &Cluster, sick: &Peers) {
         let learner = cluster.members.values().find(|it| it.learner);
         let advances = |url: &String| match survey.reports.get(url).map(|it| &it.stage) {
-            Some(MemberStage::Running(it)) => it.leader != NodeId::NONE && !sick.contains(url),
+            // A lost voter's return goes before a new member's join, however far that has got.
+            _ if sick.contains(url) || !self.lost.is_empty() && !self.is_vacated(url) => false,
+            Some(MemberStage::Running(it)) => it.leader != NodeId::NONE,
             Some(MemberStage::Empty { is_fetching, .. }) => *is_fetching,
             _ => false,
         };
@@ -169,6 +174,10 @@ impl Autopilot {
             Some(url) => self.learner = (url.clone(), now),
             None => self.learner.1 = now,
         }
+    }
+
+    fn is_vacated(&self, url: &String) -> bool {
+        self.lost.values().any(|(it, _)| it == url)
     }
 
     /// Whether a cluster has a member without the autopilot, so that its operator changes the membership.
@@ -310,9 +319,8 @@ impl Decision<'_> {
     fn replace_lost(&self) -> Option<Step> {
         let mut members = self.cluster.members.iter();
         let lost = members.find(|(id, member)| self.needs_new_id(**id, member));
-        let is_vacated = |url: &String| self.autopilot.lost.values().any(|(it, _)| it == url);
         lost.map(|(id, _)| Step::Remove(*id, Removal::Lost))
-            .or_else(|| self.grow(is_vacated))
+            .or_else(|| self.grow(|url| self.autopilot.is_vacated(url)))
             .filter(|_| self.has_quorum_without(NodeId::NONE))
     }
 

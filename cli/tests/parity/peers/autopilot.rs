@@ -28,6 +28,33 @@ fn a_rolling_restart_takes_over_three_members_of_etcd() {
 }
 
 #[test]
+fn beside_members_of_etcd_the_status_names_each_change_and_makes_none() {
+    with_peers(async |etcd| {
+        let mut places = Places::new(4, 3);
+        start_etcds(&mut places, etcd);
+        places.wait_for_output(0, "put key kept", "OK").await;
+        places.stop(0).await;
+        places.start_among(0, &[0]);
+        let page = places.waits_for(0, "etcdctl member remove").await;
+        assert_eq!((page.voters, page.size), (3, 1));
+
+        places.size = 4;
+        places.roll(0..1).await;
+        let leader = format!("move-leader {}", places.listed(&page, 0).0);
+        places.until("it leads", || places.ctl(&[0, 1, 2], &leader).status.success()).await;
+        places.start(3);
+        for command in ["etcdctl member add", "etcdctl member promote"] {
+            let advice = places.waits_for(0, command).await.activity;
+            let words = advice.split('`').nth(1).and_then(|it| it.strip_prefix("etcdctl "));
+            let succeeds = || places.ctl(&[0], words.expect("a command")).status.success();
+            places.until(command, succeeds).await;
+        }
+        places.shows(0, "it rests", |page| page.is_at_rest() && page.voters == 4).await;
+        places.ctl(&[3], "get key").says(0, "kept");
+    });
+}
+
+#[test]
 fn a_lost_member_gets_a_new_id_under_a_leader_of_etcd_with_authentication() {
     with_peers(async |etcd| {
         let mut places = Places::new(3, 3);
@@ -49,7 +76,7 @@ fn a_lost_member_gets_a_new_id_under_a_leader_of_etcd_with_authentication() {
 }
 
 fn start_etcds(places: &mut Places, etcd: &Release) {
-    let members = places.launches.iter().map(|it| format!("{}={}", it.name, it.peer_url()));
+    let members = places.launches[..3].iter().map(|it| format!("{}={}", it.name, it.peer_url()));
     let cluster = members.collect::<Vec<_>>().join(",");
     for nth in 0..3 {
         // A chart for etcd leaves this flag behind.

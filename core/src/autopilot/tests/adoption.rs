@@ -87,6 +87,17 @@ fn a_lost_volume_is_replaced_beside_a_plain_member() {
 }
 
 #[test]
+fn a_lost_voter_returns_before_a_new_member_that_fetches_for_long() {
+    for (third, expected) in [("lost", "remove 104: Lost"), ("empty", "waiting for m4 to catch up")]
+    {
+        let surveys =
+            [third, "empty", "empty"].map(|it| format!("leader voter {it} learner+added+fetching"));
+        let decided = after(&surveys.join(", "), 4);
+        assert!(decided.starts_with(expected), "{third}: {decided}");
+    }
+}
+
+#[test]
 fn nobody_drains_beside_a_plain_member() {
     let (survey, mut autopilot) =
         (survey("leader voter=0 voter", 3, 2), Autopilot::new(Duration::ZERO));

@@ -135,6 +135,8 @@ impl Surveyor {
                     self.signs.note_stranger(survey.own(), url, &answer.report);
                 }
                 Ok(SurveyAnswer { report, remarks, .. }) => {
+                    // etcd does not say who it is, so a connection by an outdated name would mislead for ever.
+                    let connection = connection.filter(|_| !report.declared.is_empty());
                     self.connections.extend(connection.map(|it| (url.clone(), it)));
                     self.note_remarks(&url, remarks);
                     survey.reports.insert(url, report);
