@@ -8,7 +8,6 @@ use super::{
 };
 use crate::members::{Cluster, Member};
 use crate::node::LINK_UPTIME_MIN;
-use crate::startup::has_served;
 use crate::types::{Index, Instant, NodeId};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -459,7 +458,7 @@ impl Decision<'_> {
 
     /// A member that this process has never heard may lack the autopilot, and be silent only for a moment.
     fn may_leave(&self, id: NodeId) -> bool {
-        self.autopilot.adoption.has_autopilot(id).is_some() || self.is_dead(id)
+        self.autopilot.adoption.has_heard(id) || self.is_dead(id)
     }
 
     fn is_dead(&self, id: NodeId) -> bool {
@@ -473,8 +472,7 @@ impl Decision<'_> {
     fn needs_new_id(&self, id: NodeId, member: &Member) -> bool {
         let Some((_, since)) = self.autopilot.lost.get(&id) else { return false };
         // After `member add`, the empty process is about to take that id, unless it runs an earlier release.
-        let is_added =
-            !has_served(member) && self.autopilot.adoption.has_autopilot(id) == Some(false);
+        let is_added = self.autopilot.adoption.is_added(id);
         // Members of earlier releases repair themselves under their old ids.
         let stage = self.survey.at(member).map(|report| &report.stage);
         let is_fetching = matches!(stage, Some(MemberStage::Empty { is_fetching: true, .. }));

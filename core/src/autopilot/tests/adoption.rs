@@ -58,6 +58,7 @@ fn a_member_from_member_add_has_time_to_start() {
     for (fourth, size, expected) in [
         ("gone, gone, gone", 3, "waiting for m4 to answer"),
         ("learner+gone, learner+gone, learner+gone", 3, "waiting for m4 to answer"),
+        ("gone, gone, gone", 4, "waiting for m4 to answer"),
         ("gone, gone, lost", 4, "waiting for m4 to catch up"),
         // An earlier release does not take the id.
         ("lost, lost", 4, "remove 4: Lost"),
