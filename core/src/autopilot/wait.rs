@@ -137,7 +137,8 @@ impl fmt::Display for Wait {
             Wait::Replacement(url) => write!(
                 f,
                 "the leader to replace the member that has lost its files at {url}: that takes seconds if most other \
-                 voters are healthy and its old machine is off; otherwise start the other members, or restart sick ones"
+                 voters are healthy and its old machine is off; otherwise start the other members, or restart sick ones; \
+                 only if their data is lost, restart a survivor with --force-new-cluster"
             ),
             Wait::Quorum => f.write_str(
                 "a quorum: check that the other members run and that their peer URLs can be reached; only if \
