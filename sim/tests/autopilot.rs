@@ -61,7 +61,7 @@ fn a_replacement_keeps_its_place_through_a_power_cycle() {
         include_str!("../scenarios/autopilot/replaced_hosts_evict_nobody_after_a_power_cycle.txt");
     let events = Scenario::parse(text).expect("it is valid").run().event_log;
     let says = |what: &str| events.iter().any(|it| it.contains(what));
-    assert!(says("has replaced this one") && !says("n4: quarantined"), "{events:#?}");
+    assert!(says("to give up this one") && !says("n4: quarantined"), "{events:#?}");
 }
 
 #[test]
