@@ -75,6 +75,14 @@ fn a_wiped_voter_returns_although_a_learner_is_stuck() {
 }
 
 #[test]
+fn a_restart_at_a_new_address_waits_for_nobody() {
+    let text =
+        include_str!("../scenarios/autopilot/a_restart_at_a_new_address_waits_for_nobody.txt");
+    let events = Scenario::parse(text).expect("it is valid").run().event_log;
+    assert!(!events.iter().any(|it| it.contains("to fall silent")), "{events:#?}");
+}
+
+#[test]
 fn equal_plans_give_equal_runs() {
     let text = "level autopilot\ntick 50ms\nthink 500ms\nrun 6s\nat 0s trip n1 5\nat 0s start all\n\
                 at 1s start all\nat 5s move n2\nat 5s forget n3\nat 5s start all\n";

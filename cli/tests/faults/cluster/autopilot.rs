@@ -290,6 +290,25 @@ fn a_lost_majority_is_recovered_with_consent_and_an_old_member_joins_anew() {
 }
 
 #[test]
+fn a_record_does_not_outlast_a_time_without_the_autopilot() {
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        places.start_all().await;
+        places.stop(2).await;
+        files::write(
+            places.data(2).join("keel.autopilot"),
+            "id 63\nserved true\nvoid-files true\n",
+        );
+        places.launch(2, places.launches[2].clone());
+        places.wait_for_output(2, "put k v", "OK").await;
+        places.stop(2).await;
+        places.start(2);
+        places.at_rest().await;
+        assert!(!places.data(2).join("member.damaged-1").exists());
+    });
+}
+
+#[test]
 fn an_old_consent_recovers_nothing_and_old_or_copied_volumes_are_put_aside() {
     block_on(async {
         let mut places = Places::new(3, 3);
