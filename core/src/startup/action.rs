@@ -165,8 +165,6 @@ pub struct FoundMember {
     pub is_sole_voter: bool,
     /// Whether it has joined, and was sent nothing yet.
     pub has_empty_log: bool,
-    /// Whether its directory has quarantined files.
-    pub has_copies: bool,
 }
 
 /// The states of the machine.

@@ -150,7 +150,6 @@ fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent 
             is_removed: words == "removed",
             is_sole_voter: words == "sole",
             has_empty_log: has(words, "blank"),
-            has_copies: has(words, "copies"),
         }),
         (StartAction::Ask, _) if has_autopilot => StartEvent::Surveyed {
             survey: survey(words),
@@ -371,8 +370,10 @@ fn a_member_with_an_empty_log_keeps_its_id_while_a_cluster_may_want_it() {
     check(&format!("
         {begin}), ask(empty silent empty), wait(m2 to answer), ask(empty runs silent), run
         {begin}), ask(empty without1 silent), wait
-        {begin}), ask(empty empty empty), record(has_served: false), quarantine(Removed), record, ask
-        {begin}+copies), ask(empty empty empty), record(has_served: true), quarantine
+        {begin}), ask(empty empty empty), record(has_served: true), quarantine(Removed), record, ask
+        {begin}), ask(empty served1 silent), record, quarantine
+        autopilot | inspect(contradicted member), read(blank), ask(empty led led), record, quarantine
+        force     | inspect(member), read(blank), refuse(NothingToForce)
         {begin}), ask(empty removed1 silent), record, quarantine
         {begin}), ask(empty led+without1 led+without1), record, quarantine
         "));

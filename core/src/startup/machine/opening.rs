@@ -109,6 +109,8 @@ impl Start {
             self.recover([void, Quarantine(Some(QuarantineReason::Recovered))])
         } else if self.flags.initial.mode == InitialMode::Forced && member.is_removed {
             self.refuse(StartRefusal::Removed)
+        } else if self.flags.initial.mode == InitialMode::Forced && member.has_empty_log {
+            self.refuse(StartRefusal::NothingToForce)
         } else if self.flags.has_autopilot && !self.directory.has_installed {
             Vetting::enter(self, member)
         } else if member.is_corrupt && self.may_repair() {

@@ -6,8 +6,9 @@ use super::repairing::{Defect, History, Repairing};
 use super::vacant::Vacant;
 use super::{Phase, Start};
 use crate::autopilot::{
-    Fence, FenceWatch, MemberStage, QuarantineReason, Report, Standing, Survey, Wait,
-    ahead_of_own_log, is_abandoned, rival_at_start, upholds_contradiction, wait_for_place,
+    Admission, Fence, FenceWatch, MemberStage, QuarantineReason, Report, Standing, Survey, Wait,
+    admission, ahead_of_own_log, is_abandoned, rival_at_start, upholds_contradiction,
+    wait_for_place,
 };
 use crate::startup::StartAction::{Announce, AnnounceMember, Ask, Record, Warn, Withdraw};
 use crate::startup::deference::wait_for_holder;
@@ -81,12 +82,14 @@ impl Vetting {
     }
 
     /// A member that has joined, and was sent nothing yet, may have voted. So it keeps its id while a cluster wants it.
+    /// It has then served, and allows no empty bootstrap: the members with the data may be undeclared, and only silent.
     fn resume_join(self, start: &mut Start, survey: &Survey) -> Phase {
-        let FoundMember { id, has_copies, .. } = self.member;
-        if start.requests.copy.is_some() || is_abandoned(id, survey) {
-            let vacancy =
-                Vacancy { has_served: has_copies, ..Vacancy::after_member(start.draw_id()) };
-            return self.vacate(start, vacancy, QuarantineReason::Removed);
+        let id = self.member.id;
+        // The directory may be a copy: of one at another URL, or of its own past.
+        let is_taken = admission(id, survey, false) == Admission::DrawId
+            || matches!(start.directory.stage, StartStage::Contradicted { .. });
+        if start.requests.copy.is_some() || is_taken || is_abandoned(id, survey) {
+            return self.retire(start, QuarantineReason::Removed);
         }
         if let Some(wait) = start.deference.judge(start.signs.twin(id), true) {
             return self.wait(start, wait);
@@ -200,12 +203,7 @@ impl Vetting {
     }
 
     fn retire(self, start: &mut Start, reason: QuarantineReason) -> Phase {
-        let vacancy = Vacancy::after_member(start.draw_id());
-        self.vacate(start, vacancy, reason)
-    }
-
-    fn vacate(self, start: &mut Start, vacancy: Vacancy, reason: QuarantineReason) -> Phase {
-        let mut vacant = Vacant::new(vacancy);
+        let mut vacant = Vacant::new(Vacancy::after_member(start.draw_id()));
         vacant.former.push(self.member.id);
         vacant.enter(start, Some(reason))
     }

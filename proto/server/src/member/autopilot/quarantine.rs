@@ -99,10 +99,6 @@ impl Pilot {
         });
     }
 
-    pub(in crate::member) fn has_copies(&self) -> bool {
-        !self.exchange.copies.stored.borrow().is_empty()
-    }
-
     /// The highest revision that the deployment is known to have reached.
     pub(in crate::member) fn reached_revision(&self) -> i64 {
         self.exchange.copies.reached.get()

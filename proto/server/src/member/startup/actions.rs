@@ -311,8 +311,7 @@ impl Starter<'_> {
         (self.kept.label.cluster, self.kept.label.last) =
             (member.owner.0, member.boot.last_entry());
         member.compare_with_peers(&self.host.runtime, config, logger).await?;
-        let has_copies = self.pilot.as_ref().is_some_and(|pilot| pilot.has_copies());
-        Ok(StartEvent::Intact(self.kept.member.insert(member).summary(has_copies)))
+        Ok(StartEvent::Intact(self.kept.member.insert(member).summary()))
     }
 
     /// Files that could be read differ from the peers', and files that do not belong together have no single owner.
