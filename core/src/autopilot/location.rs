@@ -140,7 +140,11 @@ impl Routes {
         let added = members.filter(|(_, it)| !has_served(it));
         self.found.extend(added.filter_map(|(id, it)| Some((*id, it.peer_urls.first()?.clone()))));
         let place = |(url, report): (&String, &Report)| match &report.stage {
-            MemberStage::Empty { id, .. } => Some((*id, url.clone())),
+            // A copy of an empty directory has its id too, and may not know yet that the cluster lists that elsewhere.
+            MemberStage::Empty { id, .. } => {
+                let is_copy = informed.is_some_and(|it| it.lists_at(*id, url) == Some(false));
+                (!is_copy).then(|| (*id, url.clone()))
+            }
             MemberStage::Running(it) => {
                 let found @ (url, _) = locate(survey, it.id)?;
                 (!is_unconfirmed(informed?, found)).then(|| (it.id, url.clone()))
