@@ -9,10 +9,11 @@ use std::path::Path;
 
 /// The sources restore a snapshot with the token of the first cluster, which brings back its ids.
 const TOKEN: &str = "--initial-cluster-token=twins";
+/// Idle members spend their CPU time on heartbeats. A shorter election timeout does not last on a busy machine.
 const FLAGS: [&str; 5] = [
     TOKEN,
-    "--heartbeat-interval=100",
-    "--election-timeout=500",
+    "--heartbeat-interval=200",
+    "--election-timeout=1000",
     "--unsafe-no-fsync",
     "--log-level=info",
 ];

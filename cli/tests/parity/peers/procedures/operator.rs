@@ -7,12 +7,14 @@ use super::script::{HostName, Script, Step, Verb};
 use super::site::Site;
 use keel_testing::calls::{Rpc, call};
 use keel_testing::files;
-use keel_testing::wait::{TIMEOUT, such_that, within};
+use keel_testing::wait::{such_that, within};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
+/// How long a step may take that has to succeed. The autopilot waits 60 election timeouts for a silent member.
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// How long etcd gets for a step after a slip. It refuses changes for 5 s after a member has connected.
 const PATIENCE: Duration = Duration::from_secs(12);
 /// How long an operator looks at a step that has no need to succeed, or at a message before acting on it.
@@ -64,6 +66,8 @@ pub(super) struct Operator<'a> {
     leaving: Option<u64>,
     /// The hosts that `member add` has printed for each new one.
     printed: BTreeMap<HostName, BTreeSet<HostName>>,
+    /// The old hosts that have booted by a slip. Nobody wants them, so they need not serve.
+    returned: BTreeSet<HostName>,
     /// The keys in the snapshot, until it is restored.
     saved: Option<BTreeSet<String>>,
     begun: Instant,
@@ -87,6 +91,7 @@ impl Operator<'_> {
             success: Success::default(),
             leaving: None,
             printed: BTreeMap::new(),
+            returned: BTreeSet::new(),
             saved: None,
             begun: Instant::now(),
             timeline: String::new(),
@@ -148,15 +153,20 @@ impl Operator<'_> {
                 }
             }
         }
-        if matches!(verb, Verb::Join | Verb::Start | Verb::Force | Verb::Boot) {
+        if matches!(verb, Verb::Join | Verb::Start | Verb::Force) {
             for name in hosts {
                 self.pursue(Goal::Serves(*name)).await?;
             }
+        }
+        if *verb == Verb::Boot {
+            self.returned.extend(hosts);
+            sleep(GLANCE).await;
         }
         Ok(())
     }
 
     async fn take_at(&mut self, verb: Verb, name: HostName) -> Result<(), String> {
+        self.returned.remove(&name);
         let host = self.site.host(name);
         match verb {
             Verb::Die | Verb::Lose => host.kill(),
@@ -222,7 +232,7 @@ impl Operator<'_> {
     async fn check_end(&mut self) -> Result<(), String> {
         self.note("the end");
         let (serving, failure_tolerance) = match self.model {
-            Some(model) => (model.serving.clone(), model.failure_tolerance),
+            Some(model) => (&model.serving - &self.returned, model.failure_tolerance),
             None => {
                 let serving = self.write_everywhere().await;
                 (serving, self.site.failure_tolerance().await?)
@@ -270,7 +280,8 @@ impl Operator<'_> {
                 Goal::Serves(name) if !self.site.host(name).runs() => Some(name),
                 _ => None,
             };
-            if begun.elapsed() > patience || ended.is_some() && was_restarted {
+            let is_final = matches!(goal, Goal::Restored(_)) || ended.is_some() && was_restarted;
+            if is_final || begun.elapsed() > patience {
                 return Err(why);
             }
             let is_advised =
