@@ -112,7 +112,7 @@ impl Host {
         ))
     }
 
-    /// What it tells an operator: the autopilot's activity, or the last line of a process that has ended.
+    /// What it tells an operator: the last line of a process that has ended, or else what it waits for.
     pub(super) fn message(&mut self) -> String {
         if !self.runs() {
             return self.log().lines().last().unwrap_or_default().to_owned();
@@ -121,8 +121,10 @@ impl Host {
             let response = http_get(&self.launch.client, STATUS_PATH)?;
             serde_json::from_str::<StatusPage>(response.split_once("\r\n\r\n")?.1).ok()
         };
-        let has_page = self.program == Program::Autopilot;
-        has_page.then(page).flatten().unwrap_or_default().activity
+        if self.program == Program::Autopilot {
+            return page().unwrap_or_default().activity;
+        }
+        self.log().lines().rfind(|line| line.contains("waiting for")).unwrap_or_default().to_owned()
     }
 
     /// Its state and the end of its log, for a failure.

@@ -28,10 +28,10 @@ const SAMPLE: &str = "
     grow-one/exact/half,
     kubeadm-join/exact/autopilot,
     replace-dead/return-4/half,
-    chart-volume/exact/plain,
     new-url/skip-1/autopilot,
     restore/exact/half,
     force/exact/autopilot,
+    force-plain/skip-3/plain,
     force-plain/return-3/autopilot";
 
 /// Runs mostly wait.

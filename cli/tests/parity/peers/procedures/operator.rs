@@ -2,11 +2,12 @@
 
 use super::Twin;
 use super::host::Program;
-use super::refusals::Refusal;
+use super::refusals::{Advice, Refusal};
 use super::script::{HostName, Script, Step, Verb};
 use super::site::Site;
 use keel_testing::calls::{Rpc, call};
 use keel_testing::files;
+use keel_testing::tool::etcdctl;
 use keel_testing::wait::{such_that, within};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(12);
 /// How long an operator looks at a step that has no need to succeed, or at a message before acting on it.
 const GLANCE: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(300);
+const FORCE: &str = "--force-new-cluster";
 
 /// What a step is to bring about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -172,7 +174,7 @@ impl Operator<'_> {
             Verb::Die | Verb::Lose => host.kill(),
             Verb::Stop | Verb::Erase => host.stop().await,
             Verb::Start | Verb::Roll => host.start(&[]).await,
-            Verb::Force => host.start(&["--force-new-cluster"]).await,
+            Verb::Force => host.start(&[FORCE]).await,
             Verb::Boot => host.boot(),
             Verb::Plain if host.program == Program::Autopilot => host.program = Program::Keel,
             Verb::Join => self.join(name).await,
@@ -284,8 +286,8 @@ impl Operator<'_> {
             if is_final || begun.elapsed() > patience {
                 return Err(why);
             }
-            let is_advised =
-                (ended.is_some() || begun.elapsed() > GLANCE) && self.follow_advice(goal).await?;
+            let is_stuck = patience == TIMEOUT && (ended.is_some() || begun.elapsed() > GLANCE);
+            let is_advised = is_stuck && self.follow_advice(goal).await?;
             sleep(PAUSE).await;
             // A supervisor restarts a process that has ended.
             if let Some(name) = ended.filter(|_| !is_advised) {
@@ -296,29 +298,49 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Runs the command that a host names instead of serving, if the manual lists that refusal. Returns whether it does.
+    /// Does what a host says instead of serving, if the manual lists that refusal. Returns whether it does.
     async fn follow_advice(&mut self, goal: Goal) -> Result<bool, String> {
         let Goal::Serves(name) = goal else { return Ok(false) };
         let message = self.site.host(name).message();
-        let mut refusals = self.refusals.iter();
-        let Some((refusal, words)) = refusals.find_map(|it| Some((it, it.advice(&message)?)))
-        else {
+        let found = self.refusals.iter().find_map(|it| Some((it, it.advice(&message)?)));
+        let Some((refusal, advice)) = found else { return Ok(false) };
+        if matches!(advice, Advice::ForceSurvivor) && !self.write_everywhere().await.is_empty() {
+            // That advice is only for a cluster without a quorum.
             return Ok(false);
-        };
-        self.note(&format!("  {name} advises `etcdctl {words}`"));
+        }
+        self.note(&format!("  {name} advises {advice:?}"));
         self.success.refusals.insert(refusal.says.clone());
+        match advice {
+            Advice::Etcdctl(words) => self.run_etcdctl(name, words).await?,
+            Advice::SelfRepair => self.site.host(name).start(&["--self-repair"]).await,
+            Advice::ForceSurvivor => Box::pin(self.force_survivor_for(name)).await?,
+        }
+        Ok(true)
+    }
+
+    async fn run_etcdctl(&mut self, name: HostName, words: &str) -> Result<(), String> {
         if !self.site.host(name).runs() {
             // It has refused a flag.
             self.site.host(name).start(&[]).await;
         }
         // Without `--yes` the autopilot's commands only show their plan. The others need a member that serves.
-        let etcdctl = match words.starts_with("autopilot") {
+        let tool = match words.starts_with("autopilot") {
             true => self.site.host(name).etcdctl().args(words).args("--yes"),
-            false => keel_testing::tool::etcdctl(&self.site.members().await?.0).args(words),
+            false => etcdctl(&self.site.members().await?.0).args(words),
         };
-        let works = async || such_that(etcdctl.run(""), |output| output.status.success());
-        within(TIMEOUT, works).await.map_err(|seen| format!("the advice fails: {seen}"))?;
-        Ok(true)
+        let works = async || such_that(tool.run(""), |output| output.status.success());
+        within(TIMEOUT, works).await.map(drop).map_err(|seen| format!("the advice fails: {seen}"))
+    }
+
+    async fn force_survivor_for(&mut self, name: HostName) -> Result<(), String> {
+        self.site.host(name).stop().await;
+        self.site.host(name).erase();
+        let survivor = *self.site.running().first().ok_or("there is no survivor")?;
+        self.site.host(survivor).start(&[FORCE]).await;
+        self.insist(Goal::Serves(survivor)).await?;
+        self.insist(Goal::Added { host: name, is_learner: false }).await?;
+        self.join(name).await;
+        Ok(())
     }
 
     async fn attempt(&mut self, goal: Goal) -> Result<(), String> {

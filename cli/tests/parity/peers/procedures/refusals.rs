@@ -11,8 +11,19 @@ const HEADING: &str = "\n## etcd's procedures\n";
 pub(super) struct Refusal {
     /// A part of keel's message.
     pub(super) says: String,
-    /// The beginning of the command that the message names.
+    /// The flag that the message names, or the beginning of its command.
     command: String,
+}
+
+/// What a message tells the operator to do.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Advice<'a> {
+    /// Run etcdctl with these arguments.
+    Etcdctl(&'a str),
+    /// Restart the host with `--self-repair`.
+    SelfRepair,
+    /// Restart another host with `--force-new-cluster`, and add this one to it.
+    ForceSurvivor,
 }
 
 impl Refusal {
@@ -31,10 +42,19 @@ impl Refusal {
         Refusal { says: cell(2), command: cell(3) }
     }
 
-    /// The arguments of the etcdctl command that a message names, if it is this refusal.
-    pub(super) fn advice<'a>(&self, message: &'a str) -> Option<&'a str> {
-        let command = code_in(message).find(|it| it.starts_with(&self.command))?;
-        command.strip_prefix("etcdctl ").filter(|_| message.contains(&self.says))
+    /// What a message tells the operator to do, if it is this refusal.
+    pub(super) fn advice<'a>(&self, message: &'a str) -> Option<Advice<'a>> {
+        if !message.contains(&self.says) || !message.contains(&self.command) {
+            return None;
+        }
+        match self.command.as_str() {
+            "--self-repair" => Some(Advice::SelfRepair),
+            "--force-new-cluster" => Some(Advice::ForceSurvivor),
+            _ => {
+                let command = code_in(message).find(|it| it.starts_with(&self.command))?;
+                command.strip_prefix("etcdctl ").map(Advice::Etcdctl)
+            }
+        }
     }
 }
 
