@@ -81,7 +81,8 @@ fn reports(answers: &str) -> Vec<AskedPeer> {
             Some(ListReport { log, list: Some(cluster(words, size)) })
         }
     };
-    let members = cluster("", size).members.into_values().cycle().skip(1);
+    let listed = cluster("", size).members;
+    let members = listed.values().cloned().cycle().skip(1);
     members.zip(peers.split(' ').chain(own).map(report)).collect()
 }
 
