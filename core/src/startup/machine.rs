@@ -1,6 +1,6 @@
 //! The decisions. Each one plans the actions up to the next question; a failure drops the rest of the plan.
 //!
-//! [`Start`] has what lasts for a whole start. What a phase has learned lies in its own type, and ends with it.
+//! [`StartContext`] has what lasts for a whole start. What a phase has learned lies in its own type, and ends with it.
 
 mod directory;
 mod opening;
@@ -46,18 +46,18 @@ pub struct StartFlags {
 /// One start of a member.
 #[derive(Clone, Debug)]
 pub struct StartMachine {
-    start: Start,
+    start: StartContext,
     phase: Phase,
 }
 
 /// What all phases share.
 #[derive(Clone, Debug)]
-struct Start {
+struct StartContext {
     flags: StartFlags,
     random: Rng,
     plan: VecDeque<StartAction>,
     directory: Directory,
-    requests: Requests,
+    requests: OperatorRequests,
     /// Those of the last survey.
     signs: Signs,
     deference: Deference,
@@ -65,7 +65,7 @@ struct Start {
 
 /// What an operator has asked of a member that waits. The next survey decides.
 #[derive(Clone, Copy, Debug, Default)]
-struct Requests {
+struct OperatorRequests {
     recovery: bool,
     move_here: bool,
     /// The number of a quarantined copy.
@@ -91,7 +91,7 @@ impl StartMachine {
     pub fn new(flags: StartFlags, seed: u64) -> StartMachine {
         let (directory, requests, signs, deference) = Default::default();
         let (random, plan) = (Rng::new(seed), [Inspect].into());
-        let start = Start { flags, random, plan, directory, requests, signs, deference };
+        let start = StartContext { flags, random, plan, directory, requests, signs, deference };
         StartMachine { start, phase: Phase::Opening }
     }
 
@@ -138,7 +138,7 @@ impl StartMachine {
 }
 
 impl Phase {
-    fn decide(self, start: &mut Start, event: StartEvent) -> Phase {
+    fn decide(self, start: &mut StartContext, event: StartEvent) -> Phase {
         match (self, event) {
             (phase, StartEvent::Done) => phase,
             (_, StartEvent::Inspected { stage, contents, now }) => start.open(stage, contents, now),
@@ -182,7 +182,7 @@ impl Phase {
     }
 }
 
-impl Start {
+impl StartContext {
     fn observe(&mut self, survey: &Survey, elections: u64, signs: Signs, needs_peers: bool) {
         let earlier = core::mem::replace(&mut self.signs, signs);
         // Only an answer ends a contest. A member that needs peers loses nothing by waiting for one.

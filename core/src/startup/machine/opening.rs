@@ -1,9 +1,9 @@
 //! From the record and the files in a directory to the phase that deals with them.
 
-use super::repairing::{Defect, History, Repairing};
+use super::repairing::{Continuity, Defect, Repairing};
 use super::vacant::Vacant;
 use super::vetting::Vetting;
-use super::{INSTALLATION, Phase, Start, StartFlags};
+use super::{INSTALLATION, Phase, StartContext, StartFlags};
 use crate::autopilot::{MemberStage, QuarantineReason};
 use crate::members::Member;
 use crate::startup::StartAction::{
@@ -27,7 +27,7 @@ const INTERRUPTED: &str = "a recovery was interrupted; ask for it again if it is
 /// Drops the record, and looks again.
 const SETTLING: [StartAction; 2] = [Record(StartStage::Settled), Inspect];
 
-impl Start {
+impl StartContext {
     pub(super) fn open(&mut self, stage: StartStage, contents: DirContents, now: u64) -> Phase {
         (self.directory.stage, self.directory.contents) = (stage, contents);
         let (is_empty, has_autopilot) = (contents == DirContents::Empty, self.flags.has_autopilot);
@@ -146,7 +146,7 @@ impl Start {
             return self.refuse(StartRefusal::NoPeers);
         }
         self.plan.push_back(Warn("fetching the state from the other members", None));
-        let history = History::of(damage.as_ref().and_then(|it| it.owner));
+        let history = Continuity::of(damage.as_ref().and_then(|it| it.owner));
         let defect = damage.map(|it| Defect { reason: QuarantineReason::Damaged, cause: it.cause });
         Repairing { defect, history }.enter(self)
     }
@@ -186,7 +186,7 @@ pub(super) struct Probing {
 }
 
 impl Probing {
-    pub(super) fn on_reports(self, start: &mut Start, peers: &[AskedPeer]) -> Phase {
+    pub(super) fn on_reports(self, start: &mut StartContext, peers: &[AskedPeer]) -> Phase {
         match Evidence::of_reports(&start.flags.initial, peers).past() {
             Past::Unknown(missing) => start.wait(Phase::Probing(self), missing.join(", ")),
             Past::Wiped => start.repair(None),
@@ -197,7 +197,12 @@ impl Probing {
         }
     }
 
-    pub(super) fn on_entry(self, start: &mut Start, id: NodeId, entry: Option<&Member>) -> Phase {
+    pub(super) fn on_entry(
+        self,
+        start: &mut StartContext,
+        id: NodeId,
+        entry: Option<&Member>,
+    ) -> Phase {
         match Evidence::of_entry(entry).past() {
             Past::New => start.enter(Phase::Probing(self), [Read]),
             Past::Wiped | Past::Unknown(_) => start.repair_or(StartRefusal::Wiped(id), None),

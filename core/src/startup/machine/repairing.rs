@@ -2,7 +2,7 @@
 //! are left.
 
 use super::vacant::Vacant;
-use super::{Phase, Start};
+use super::{Phase, StartContext};
 use crate::autopilot::{MemberStage, QuarantineReason, Survey, Wait, has_replacement, majority};
 use crate::members::Cluster;
 use crate::startup::StartAction::{Announce, Ask};
@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 pub(super) struct Repairing {
     /// `None` if the files are gone.
     pub(super) defect: Option<Defect>,
-    pub(super) history: History,
+    pub(super) history: Continuity,
 }
 
 /// What is wrong with a member's files.
@@ -29,12 +29,12 @@ pub(super) struct Defect {
 }
 
 impl Repairing {
-    pub(super) fn enter(self, start: &mut Start) -> Phase {
+    pub(super) fn enter(self, start: &mut StartContext) -> Phase {
         let plan = [start.claim(), Announce(Some(MemberStage::Damaged)), Ask];
         start.enter(Phase::Repairing(self), plan)
     }
 
-    pub(super) fn on_survey(mut self, start: &mut Start, survey: &Survey) -> Phase {
+    pub(super) fn on_survey(mut self, start: &mut StartContext, survey: &Survey) -> Phase {
         self.history.review(&PeerLists::of_survey(survey));
         if start.requests.copy.is_some() || has_replacement(survey) {
             let vacancy = Vacancy::after_member(start.draw_id());
@@ -47,7 +47,7 @@ impl Repairing {
     }
 
     /// Without the autopilot, the proof of a quorum is that the member could ask for its new id.
-    pub(super) fn on_reports(mut self, start: &mut Start, peers: &[AskedPeer]) -> Phase {
+    pub(super) fn on_reports(mut self, start: &mut StartContext, peers: &[AskedPeer]) -> Phase {
         let lists = PeerLists::of_reports(&start.flags.initial, peers);
         self.history.review(&lists);
         let place = match start.find_place(peers, &lists, None) {
@@ -62,14 +62,14 @@ impl Repairing {
         self.give_up_files(start, vacancy)
     }
 
-    fn give_up_files(self, start: &mut Start, vacancy: Vacancy) -> Phase {
+    fn give_up_files(self, start: &mut StartContext, vacancy: Vacancy) -> Phase {
         let mut vacant = Vacant::new(vacancy);
         vacant.history = self.history;
         vacant.enter(start, self.defect.map(|it| it.reason))
     }
 }
 
-impl Start {
+impl StartContext {
     /// The place of a member with etcd's flags. The error is what it waits for, or `None` if no peer lists it.
     pub(super) fn find_place(
         &mut self,
@@ -105,15 +105,15 @@ impl Start {
 /// Equal ids do not prove that: a restore keeps them. But a restored cluster lists no member as having served before it
 /// has served there, and one that was forced lists only its survivor.
 #[derive(Clone, Debug, Default)]
-pub(super) struct History {
+pub(super) struct Continuity {
     owner: Option<LogOwner>,
     /// The other voters, while the proof holds.
     peers: Option<Vec<NodeId>>,
 }
 
-impl History {
-    pub(super) fn of(owner: Option<LogOwner>) -> History {
-        History { owner, peers: None }
+impl Continuity {
+    pub(super) fn of(owner: Option<LogOwner>) -> Continuity {
+        Continuity { owner, peers: None }
     }
 
     pub(super) fn known_owner(&self) -> Option<LogOwner> {

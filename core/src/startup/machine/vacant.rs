@@ -1,8 +1,8 @@
 //! A directory without a member has an id, and [joins](crate::startup::join) the cluster that lists it. With the
 //! autopilot it may also bootstrap one.
 
-use super::repairing::History;
-use super::{INSTALLATION, Phase, Start};
+use super::repairing::Continuity;
+use super::{INSTALLATION, Phase, StartContext};
 use crate::autopilot::{
     Admission, Bootstrap, MemberStage, Peers, QuarantineReason, Signs, Survey, Wait, admission,
     leader_lacks_autopilot,
@@ -27,7 +27,7 @@ pub(super) struct Vacant {
     vacancy: Vacancy,
     /// The ids that this start has given up. They may have run, whatever the lists say.
     pub(super) former: Vec<NodeId>,
-    pub(super) history: History,
+    pub(super) history: Continuity,
     /// The peers that have called or answered as members of a cluster, and have not been found empty since. A bootstrap
     /// needs no answer of undeclared members, but such a one may only be restarting, or behind a firewall.
     holders: Peers,
@@ -45,7 +45,7 @@ impl Vacant {
     }
 
     /// Quarantines what the directory has. The id is durable before any peer hears of it.
-    pub(super) fn enter(self, start: &mut Start, reason: Option<QuarantineReason>) -> Phase {
+    pub(super) fn enter(self, start: &mut StartContext, reason: Option<QuarantineReason>) -> Phase {
         if start.directory.contents != DirContents::Empty {
             assert!(self.vacancy.has_void_files, "files that count stay in their place");
             start.plan.extend([self.record(true), Quarantine(reason)]);
@@ -55,7 +55,7 @@ impl Vacant {
     }
 
     /// With `--self-repair`, a member only takes its own place again.
-    pub(super) fn on_reports(mut self, start: &mut Start, peers: &[AskedPeer]) -> Phase {
+    pub(super) fn on_reports(mut self, start: &mut StartContext, peers: &[AskedPeer]) -> Phase {
         let lists = PeerLists::of_reports(&start.flags.initial, peers);
         self.history.review(&lists);
         match (start.find_place(peers, &lists, self.vacancy.place), lists.with(self.vacancy.id)) {
@@ -72,7 +72,7 @@ impl Vacant {
 
     pub(super) fn on_survey(
         mut self,
-        start: &mut Start,
+        start: &mut StartContext,
         survey: &Survey,
         has_listened: bool,
     ) -> Phase {
@@ -113,7 +113,7 @@ impl Vacant {
         self.holders.retain(|url| !signs.strangers.contains(url));
     }
 
-    fn admission(&self, start: &Start, survey: &Survey) -> Admission {
+    fn admission(&self, start: &StartContext, survey: &Survey) -> Admission {
         let admission = admission(self.vacancy.id, survey, start.flags.may_bootstrap_alone);
         Admission::Wait(match (admission, self.holders.first()) {
             (Admission::Found(_) | Admission::Wait(Wait::Founder(_)), Some(holder)) => {
@@ -126,7 +126,7 @@ impl Vacant {
 
     fn follow(
         mut self,
-        start: &mut Start,
+        start: &mut StartContext,
         admission: Admission,
         (survey, lists): (&Survey, &PeerLists<'_>),
         has_listened: bool,
@@ -166,14 +166,14 @@ impl Vacant {
         }
     }
 
-    fn take_id(mut self, start: &mut Start, id: NodeId, place: Option<Place>) -> Phase {
+    fn take_id(mut self, start: &mut StartContext, id: NodeId, place: Option<Place>) -> Phase {
         self.former.push(self.vacancy.id);
         self.vacancy = Vacancy { id, place, ..self.vacancy };
         self.enter(start, None)
     }
 
     /// Proposes the next change that gives a place to its id. Any peer may be cut off from the leader, so they take turns.
-    fn replace(mut self, start: &mut Start, place: Place, lists: &PeerLists<'_>) -> Phase {
+    fn replace(mut self, start: &mut StartContext, place: Place, lists: &PeerLists<'_>) -> Phase {
         let mut proposals = lists.proposals(self.vacancy.id, place, &start.flags.initial);
         let (last, count) = self.proposed;
         let Some(turn) = count.checked_rem(proposals.len()) else {
@@ -191,17 +191,17 @@ impl Vacant {
         start.enter(Phase::Vacant(self), [Ask])
     }
 
-    fn await_replacement(self, start: &mut Start) -> Phase {
+    fn await_replacement(self, start: &mut StartContext) -> Phase {
         let wait = start.wait_for_replacement();
         self.wait(start, wait)
     }
 
-    fn join(self, start: &mut Start, list: &Cluster, lists: &PeerLists<'_>) -> Phase {
+    fn join(self, start: &mut StartContext, list: &Cluster, lists: &PeerLists<'_>) -> Phase {
         let (id, commit) = (self.vacancy.id, lists.commit);
         self.fill(start, StateSource::Join { id, cluster: list.clone(), commit })
     }
 
-    pub(super) fn bootstrap(mut self, start: &mut Start, listing: BackupListing) -> Phase {
+    pub(super) fn bootstrap(mut self, start: &mut StartContext, listing: BackupListing) -> Phase {
         let agreement = self.agreement.take().expect("the archive is checked after an agreement");
         let backup = match start.flags.restore.choose(&agreement, listing) {
             Ok(backup) => backup,
@@ -218,17 +218,17 @@ impl Vacant {
         self.fill(start, source)
     }
 
-    fn fill(self, start: &mut Start, source: StateSource) -> Phase {
+    fn fill(self, start: &mut StartContext, source: StateSource) -> Phase {
         start.plan.extend([self.announce(true), Fetch(source), self.record(true)]);
         start.enter(Phase::Vacant(self), INSTALLATION)
     }
 
-    pub(super) fn retry_later(mut self, start: &mut Start, reason: &str) -> Phase {
+    pub(super) fn retry_later(mut self, start: &mut StartContext, reason: &str) -> Phase {
         self.backoff.on_failure(reason);
         self.wait(start, reason)
     }
 
-    fn wait(self, start: &mut Start, reason: impl ToString) -> Phase {
+    fn wait(self, start: &mut StartContext, reason: impl ToString) -> Phase {
         start.plan.push_back(self.announce(false));
         start.wait(Phase::Vacant(self), reason)
     }

@@ -2,9 +2,9 @@
 //! cluster's successor, or beside its own.
 
 use super::opening::CORRUPT;
-use super::repairing::{Defect, History, Repairing};
+use super::repairing::{Continuity, Defect, Repairing};
 use super::vacant::Vacant;
-use super::{Phase, Start};
+use super::{Phase, StartContext};
 use crate::autopilot::{
     Admission, Fence, FenceWatch, MemberStage, QuarantineReason, Report, Standing, Survey, Wait,
     admission, ahead_of_own_log, is_abandoned, rival_at_start, upholds_contradiction,
@@ -40,7 +40,7 @@ impl Vetting {
     /// An ordinary start listens before it asks, so that of two processes with one id at least one learns of the other.
     /// Any other is silent until its first survey, since its report would mislead: peers would forget its recovery and
     /// accept a second one, or a moved member would give way to a log that is contradicted.
-    pub(super) fn enter(start: &mut Start, member: FoundMember) -> Phase {
+    pub(super) fn enter(start: &mut StartContext, member: FoundMember) -> Phase {
         let (stage, requests) = (start.directory.stage, start.requests);
         let fence = match stage {
             StartStage::Fenced(fence) => FenceWatch::behind(fence),
@@ -54,7 +54,7 @@ impl Vetting {
 
     pub(super) fn on_survey(
         mut self,
-        start: &mut Start,
+        start: &mut StartContext,
         survey: &Survey,
         has_listened: bool,
     ) -> Phase {
@@ -83,7 +83,7 @@ impl Vetting {
 
     /// A member that has joined, and was sent nothing yet, may have voted. So it keeps its id while a cluster wants it.
     /// It has then served, and allows no empty bootstrap: the members with the data may be undeclared, and only silent.
-    fn resume_join(self, start: &mut Start, survey: &Survey) -> Phase {
+    fn resume_join(self, start: &mut StartContext, survey: &Survey) -> Phase {
         let id = self.member.id;
         // The directory may be a copy: of one at another URL, or of its own past.
         let is_taken = admission(id, survey, false) == Admission::DrawId
@@ -101,7 +101,7 @@ impl Vetting {
         self.wait(start, Wait::Silent(silent.cloned().collect()))
     }
 
-    fn judge(mut self, start: &mut Start, survey: &Survey, has_listened: bool) -> Phase {
+    fn judge(mut self, start: &mut StartContext, survey: &Survey, has_listened: bool) -> Phase {
         let fence = self.fence.suspected();
         let standing = fence.map_or_else(|| Standing::of(survey), |it| it.standing(survey));
         let (warning, reason, leader) = match standing {
@@ -146,14 +146,14 @@ impl Vetting {
         self.retire(start, reason)
     }
 
-    fn await_proof(mut self, start: &mut Start, witness: String) -> Phase {
+    fn await_proof(mut self, start: &mut StartContext, witness: String) -> Phase {
         self.witness = Some(witness.clone());
         self.wait(start, Wait::Proof(witness))
     }
 
     fn wait_behind(
         mut self,
-        start: &mut Start,
+        start: &mut StartContext,
         fence: Fence,
         survey: &Survey,
         witness: &str,
@@ -175,7 +175,7 @@ impl Vetting {
         }
     }
 
-    fn use_files(mut self, start: &mut Start, survey: &Survey, has_listened: bool) -> Phase {
+    fn use_files(mut self, start: &mut StartContext, survey: &Survey, has_listened: bool) -> Phase {
         self.rival = rival_at_start(survey, self.member.is_sole_voter, self.rival.take());
         let (stage, recovers) = (start.directory.stage, may_recover(start, survey));
         if let Some(wait) = start.deference.judge(start.signs.twin(self.member.id), true) {
@@ -202,18 +202,18 @@ impl Vetting {
         }
     }
 
-    fn retire(self, start: &mut Start, reason: QuarantineReason) -> Phase {
+    fn retire(self, start: &mut StartContext, reason: QuarantineReason) -> Phase {
         let mut vacant = Vacant::new(Vacancy::after_member(start.draw_id()));
         vacant.former.push(self.member.id);
         vacant.enter(start, Some(reason))
     }
 
-    fn wait(self, start: &mut Start, reason: impl ToString) -> Phase {
+    fn wait(self, start: &mut StartContext, reason: impl ToString) -> Phase {
         let claim = start.claim();
         self.wait_as(start, claim, reason)
     }
 
-    fn wait_as(self, start: &mut Start, claim: StartAction, reason: impl ToString) -> Phase {
+    fn wait_as(self, start: &mut StartContext, claim: StartAction, reason: impl ToString) -> Phase {
         (start.requests.recovery, start.requests.move_here) = (false, false);
         start.plan.extend([claim, self.announce(true)]);
         start.wait(Phase::Vetting(self), reason)
@@ -236,11 +236,11 @@ fn successor(survey: &Survey, leader: &String) -> Option<NodeId> {
     found.map(|(id, _)| *id)
 }
 
-fn may_recover(start: &Start, survey: &Survey) -> bool {
+fn may_recover(start: &StartContext, survey: &Survey) -> bool {
     start.requests.recovery && start.signs.best_survivor(survey) == Some(&survey.me)
 }
 
-fn on_copied(start: &mut Start, what: &str, peer: &str) -> Phase {
+fn on_copied(start: &mut StartContext, what: &str, peer: &str) -> Phase {
     // Only the operator knows whether a silent peer's data is gone.
     let cause = format!(
         "its data directory {what}, as {peer} shows; only if no other member has data left, restart it to use \
@@ -248,5 +248,5 @@ fn on_copied(start: &mut Start, what: &str, peer: &str) -> Phase {
     );
     start.warn("this member cannot use its files", "error", &cause);
     let defect = Some(Defect { reason: QuarantineReason::Copied, cause });
-    Repairing { defect, history: History::default() }.enter(start)
+    Repairing { defect, history: Continuity::default() }.enter(start)
 }
