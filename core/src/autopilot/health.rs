@@ -26,7 +26,7 @@ impl Health {
         let is_healthy = |id: &NodeId| {
             locate(survey, *id).is_some_and(|(url, it)| {
                 let follows = it.leader == *leader && it.applied >= committed;
-                *leader != NodeId::NONE && (follows || survey.reports[url].declared.is_empty())
+                *leader != NodeId::NONE && (follows || !survey.reports[url].has_autopilot())
             })
         };
         let healthy: BTreeSet<NodeId> =
@@ -67,10 +67,17 @@ pub fn wait_for_leader(survey: &Survey) -> Wait {
     let is_majority = |counts: &dyn Fn(NodeId) -> bool| {
         cluster.voters().filter(|(id, _)| counts(*id)).count() >= majority(cluster.voters().count())
     };
+    // A member votes while it waits for its first state.
+    let has_joined = |id| {
+        let mut stages = survey.reports.values().map(|it| &it.stage);
+        stages.any(
+            |it| matches!(it, MemberStage::Empty { id: own, is_fetching: true, .. } if *own == id),
+        )
+    };
     let runs = |id| {
-        survey
-            .fellows(informed)
-            .any(|(url, it)| it.id == id && !is_unconfirmed(informed, (url, it)))
+        let mut fellows = survey.fellows(informed);
+        fellows.any(|(url, it)| it.id == id && !is_unconfirmed(informed, (url, it)))
+            || has_joined(id)
     };
     if informed.leader != NodeId::NONE || is_majority(&runs) {
         return Wait::Election;
@@ -106,7 +113,7 @@ pub(super) fn newest_log(survey: &Survey) -> Option<&String> {
     let cluster = &survey.best_informed()?.cluster;
     // A removed member waits for a quorum to confirm that, and takes no request for a recovery.
     let is_member = |it: &Running| it.cluster.id == cluster.id && !cluster.removed.contains(&it.id);
-    let has_autopilot = |url: &String| !survey.reports[url].declared.is_empty();
-    let able = survey.running().filter(|(url, it)| is_member(it) && has_autopilot(url));
+    let able =
+        survey.running().filter(|(url, it)| is_member(it) && survey.reports[*url].has_autopilot());
     able.max_by_key(|(_, it)| it.last).map(|(url, _)| url)
 }

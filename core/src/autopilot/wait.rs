@@ -1,6 +1,8 @@
 //! What a member waits for, and what an operator can do about it.
 
+use super::Step;
 use crate::types::NodeId;
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -11,19 +13,10 @@ use core::fmt;
 pub enum Wait {
     /// These members do not answer.
     Silent(Vec<String>),
-    /// A member does not declare what another one does.
-    Agreement {
-        /// The number of members that the other one declares.
-        size: usize,
-        /// The member that differs.
-        url: String,
-    },
     /// The member that founds the cluster is another one.
     Founder(String),
     /// Members that this one does not declare have not had the time to call.
     Callers,
-    /// Two empty directories hold the same id.
-    SameId(String),
     /// A cluster of one needs consent.
     SingleConsent,
     /// The archive holds a cluster, and restoring it needs consent.
@@ -34,7 +27,7 @@ pub enum Wait {
     Undeclared,
     /// The leader has not added this member.
     Admission,
-    /// The leader has not removed the voter that has lost its files at this URL.
+    /// The cluster has not replaced the member that has lost its files at this URL.
     Replacement(String),
     /// Enough members run to elect a leader.
     Election,
@@ -42,8 +35,6 @@ pub enum Wait {
     Quorum,
     /// This member is making a new cluster of itself.
     Recovery(String),
-    /// There is a leader, but no quorum of voters has caught up.
-    Healthy,
     /// This member is behind.
     CatchUp(String),
     /// This member is to be removed, and still has clients.
@@ -56,8 +47,6 @@ pub enum Wait {
     Rollout([(String, usize); 2]),
     /// This peer says that the member's files are not wanted, and no quorum agrees.
     Proof(String),
-    /// All who answer are empty, but this peer had data when it last answered.
-    Survivor(String),
     /// The member has a twin, or is at a new peer URL and finds no majority.
     Misplaced,
     /// The member that serves here is listed at another peer URL.
@@ -66,7 +55,7 @@ pub enum Wait {
     Update(NodeId, String),
     /// The cluster has a quorum only with the members that wait at these new URLs.
     Confirmation(Vec<String>),
-    /// This member of a cluster has called, and cannot be called back.
+    /// This member of a cluster has called or answered, and does not answer now.
     Unreached(String),
     /// The machine at this address had the member's URL a moment ago.
     Predecessor(String),
@@ -76,9 +65,31 @@ pub enum Wait {
     Clone,
     /// This member is silent, and the flags drop it.
     Departure(String),
+    /// This member lacks the autopilot, so the step is left to the operator.
+    Adoption(String, Box<Step>),
+    /// This voter has called the member removed, and no longer answers.
+    Fenced(String),
+    /// A member does not declare what another one does.
+    #[deprecated(note = "members wait for `Rollout` or `Silent`")]
+    Agreement {
+        /// The number of members that the other one declares.
+        size: usize,
+        /// The member that differs.
+        url: String,
+    },
+    /// There is a leader, but no quorum of voters has caught up.
+    #[deprecated(note = "the leader names a member that is not healthy")]
+    Healthy,
+    /// Two empty directories hold the same id.
+    #[deprecated(note = "one of them draws another id")]
+    SameId(String),
+    /// All who answer are empty, but this peer had data when it last answered.
+    #[deprecated(note = "members wait for `Unreached`")]
+    Survivor(String),
 }
 
 impl fmt::Display for Wait {
+    #[allow(deprecated, reason = "programs can still make these values")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("waiting for ")?;
         match self {
@@ -88,14 +99,8 @@ impl fmt::Display for Wait {
                  that host is not added, remove the dead member with `etcdctl member remove`",
                 urls.join(", ")
             ),
-            Wait::Agreement { size, url } => write!(
-                f,
-                "{url} to be configured with the same {size} members: start it with the same \
-                 --autopilot-peers and --autopilot-size"
-            ),
             Wait::Founder(url) => write!(f, "{url} to bootstrap the cluster: `etcdctl autopilot status` shows what it needs"),
             Wait::Callers => f.write_str("calls from an earlier cluster, before bootstrapping a new one: that takes seconds"),
-            Wait::SameId(url) => write!(f, "{url}, whose directory is a copy of another one: empty it"),
             Wait::SingleConsent => f.write_str(
                 "opt-in to bootstrap a single-member cluster: if no data was lost, start with \
                  --autopilot-found-alone",
@@ -131,8 +136,9 @@ impl fmt::Display for Wait {
             ),
             Wait::Replacement(url) => write!(
                 f,
-                "the leader to replace the member that has lost its files at {url}: that takes seconds if most \
-                 voters are healthy; otherwise `etcdctl autopilot status` shows those to start or restart"
+                "the leader to replace the member that has lost its files at {url}: that takes seconds if most other \
+                 voters are healthy and its old machine is off; otherwise start the other members, or restart sick ones; \
+                 only if their data is lost, restart a survivor with --force-new-cluster"
             ),
             Wait::Quorum => f.write_str(
                 "a quorum: check that the other members run and that their peer URLs can be reached; only if \
@@ -144,10 +150,6 @@ impl fmt::Display for Wait {
             ),
             Wait::Election => f.write_str(
                 "the election of a leader: if none follows, let the members reach each other's peer URLs",
-            ),
-            Wait::Healthy => f.write_str(
-                "a quorum of the voters to be healthy and caught up: restart those that `etcdctl endpoint \
-                 health --cluster` keeps reporting",
             ),
             Wait::CatchUp(url) => write!(f, "{url} to catch up: if it does not, read its log and restart it"),
             Wait::Drain(url) => write!(
@@ -163,18 +165,13 @@ impl fmt::Display for Wait {
             Wait::Proof(url) => write!(
                 f,
                 "a quorum to confirm what {url} says: that this member was removed or its cluster \
-                 replaced; start the other members, or restart this one if that peer is \
-                 permanently lost"
-            ),
-            Wait::Survivor(url) => write!(
-                f,
-                "data: {url} had some when it last answered; start it, or restart this member if \
-                 it is permanently lost"
+                 replaced; start the other members, and leave those that are gone for good out of \
+                 --autopilot-peers; restart this one if that peer is permanently lost"
             ),
             Wait::Unreached(url) => write!(
                 f,
-                "{url}, which has called as a member of a cluster, but cannot be called back: let all hosts reach \
-                 that URL; if that member is unwanted, stop it, and restart this one if it still waits"
+                "{url}, which has been heard as a member of a cluster, but cannot be called back: start it, and let all \
+                 hosts reach that URL; if that member is unwanted, stop it, and restart this one if it still waits"
             ),
             Wait::Predecessor(machine) => write!(
                 f,
@@ -204,7 +201,8 @@ impl fmt::Display for Wait {
             Wait::Update(id, url) => write!(
                 f,
                 "the cluster to list the member at {url} under that URL: if it has moved, run `etcdctl member \
-                 update {id} --peer-urls={url}`; if it is a copy, empty the data directory there"
+                 update {id} --peer-urls={url}`, after updating any other member that is listed there to an unused \
+                 URL; if it is a copy, empty the data directory there"
             ),
             Wait::Confirmation(urls) => write!(
                 f,
@@ -223,6 +221,27 @@ impl fmt::Display for Wait {
                  the members of the unwanted one, move their files away, and start them on empty data \
                  directories; if they are gone for good, restart this member",
             ),
+            Wait::Adoption(url, step) => {
+                write!(f, "an operator, since {url} runs without the autopilot: start all members with the same \
+                           --autopilot-peers")?;
+                match &**step {
+                    Step::AddLearner(_, new) => {
+                        write!(f, ", or, if {new} is to join, run `etcdctl member add new --learner --peer-urls={new}`")
+                    }
+                    Step::Promote(id) => write!(f, ", or, if {id} is to vote, run `etcdctl member promote {id}`"),
+                    Step::Remove(id, _) => write!(f, ", or, if {id} is to leave, run `etcdctl member remove {id}`"),
+                    _ => Ok(()),
+                }
+            }
+            Wait::Fenced(url) => write!(
+                f,
+                "{url}, which has said that this member was removed: start it; only if its data is lost or unwanted, \
+                 run `etcdctl autopilot recover`, at another survivor if there is one"
+            ),
+            Wait::Agreement { size, url } => write!(f, "{url} to be configured with the same {size} members"),
+            Wait::SameId(url) => write!(f, "{url}, whose directory is a copy of another one"),
+            Wait::Survivor(url) => write!(f, "data: {url} had some when it last answered"),
+            Wait::Healthy => f.write_str("a quorum of the voters to be healthy and caught up"),
         }
     }
 }

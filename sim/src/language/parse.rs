@@ -335,7 +335,9 @@ impl Scenario {
             ));
         }
         match action {
-            Action::SetPeers(_, peers) if peers.iter().any(|host| host >= machines) => {
+            Action::SetPeers(_, peers) | Action::RestoreDisk(_, peers)
+                if peers.iter().any(|host| host >= machines) =>
+            {
                 Err(format!("`members` and `spare` give only {machines} machines"))
             }
             Action::RestartWith(_, flags) => self.check_flags(flags),

@@ -76,6 +76,8 @@ fn a_copy_that_starts_yields_to_an_original_that_starts() {
     let mut survey = survey("voter+starting copy+starting", 2, 2);
     running_at(&mut survey, 2).id = NodeId(1);
     assert_eq!(survey.original(), Some(&url(1)));
+    survey.reports.get_mut(&url(1)).expect("it answers").declared.clear();
+    assert_eq!(survey.original(), None, "the volumes may have been swapped");
 }
 
 #[test]
@@ -154,6 +156,40 @@ fn the_leader_lists_a_member_where_it_runs_but_not_its_copy() {
 }
 
 #[test]
+fn members_that_have_exchanged_urls_are_listed_where_they_run() {
+    let at = |place: u64| format!("m{place}:2380");
+    for (ids, changes) in [([1, 3, 2], 3), ([2, 3, 1], 4)] {
+        let listed = (1..=3).flat_map(|id| successor(NodeId(id), &at(id))).collect();
+        let mut cluster = Cluster { id: CLUSTER, members: listed, ..Cluster::default() };
+        let flags =
+            DesiredMembership { peers: (1..=3).map(at).collect(), ..DesiredMembership::default() };
+        let mut committed = flags.clone();
+        for left in (0..=changes).rev() {
+            let report = |id| {
+                let (id, leader, cluster) = (NodeId(id), NodeId(ids[0]), cluster.clone());
+                let running =
+                    Running { id, cluster, leader, commit: Index(1), ..Running::default() };
+                Report { declared: flags.peers.clone(), stage: MemberStage::Running(running) }
+            };
+            let survey =
+                Survey { me: at(1), reports: (1..=3).map(at).zip(ids.map(report)).collect() };
+            let mut autopilot = Autopilot::new(Duration::from_secs(1));
+            autopilot.observe(Instant(0), &survey);
+            let step = autopilot.lead(Instant(0), &survey, Some(&committed));
+            assert_eq!(step == Some(Step::Rest), left == 0, "{ids:?}, {left} left: {step:?}");
+            let next = Relocation::next(&survey, Some(&committed));
+            assert_eq!(next.is_none(), left == 0, "{ids:?}, {left} left");
+            if let Some(Relocation { id, url, desired }) = next {
+                assert!(cluster.members.values().all(|it| !it.peer_urls.contains(&url)), "{url}");
+                cluster.members.extend(successor(id, &url));
+                committed = desired.unwrap_or(committed);
+            }
+        }
+        assert_eq!(committed, flags);
+    }
+}
+
+#[test]
 fn a_member_update_is_neither_undone_nor_a_reason_to_leave() {
     for (places, wait) in [
         ("leader+moved voter voter", Wait::Restart(url(1))),
@@ -175,6 +211,7 @@ fn one_hosts_flags_take_only_a_vacant_or_dead_place() {
         ("leader voter gone empty", 59, false),
         ("leader voter gone empty", 60, true),
         ("leader voter voter empty", 9999, false),
+        ("leader voter gone empty+served", 9999, false),
     ] {
         let (mut survey, wish) = (survey(places, 1, 3), desired([1, 2, 4]));
         survey.reports.get_mut(&url(4)).expect("it answers").declared = wish.peers.clone();
@@ -235,6 +272,17 @@ fn raft_dials_only_urls_that_are_declared_or_have_answered() {
             Vec::from_iter(dialled.map(url)),
             "{id}"
         );
+    }
+}
+
+#[test]
+fn raft_dials_an_added_member_unless_the_list_may_be_a_clones() {
+    for (places, is_dialled) in
+        [("leader gone+unstarted", true), ("voter+moved gone+unstarted", false)]
+    {
+        let mut routes = Routes::default();
+        routes.observe(&after_move(places, 1, 1));
+        assert_eq!(routes.urls(NodeId(2), &[url(2)]) == [url(2)], is_dialled, "{places}");
     }
 }
 
