@@ -6,7 +6,6 @@
 use super::location::locate;
 use super::{DesiredMembership, MemberStage, Running, Survey};
 use crate::members::{Cluster, Member};
-use crate::startup::has_served;
 use crate::types::NodeId;
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -29,11 +28,10 @@ impl Adoption {
         let Some(Running { cluster, .. }) = survey.best_informed() else { return };
         let members = &cluster.members;
         self.has_autopilot.retain(|id, _| members.contains_key(id));
-        for (id, member) in members {
+        for id in members.keys() {
             if let Some((url, _)) = locate(survey, *id) {
                 self.has_autopilot.insert(*id, survey.reports[url].has_autopilot());
-            } else if !has_served(member) && self.listed.as_ref().is_some_and(|it| !it.contains(id))
-            {
+            } else if self.listed.as_ref().is_some_and(|it| !it.contains(id)) {
                 self.added.insert(*id);
             }
         }

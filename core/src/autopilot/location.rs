@@ -10,7 +10,7 @@ use super::{
 };
 use crate::startup::has_served;
 use crate::types::{Index, NodeId};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -124,6 +124,8 @@ pub struct Routes {
     found: BTreeMap<NodeId, String>,
     /// The same for those that have answered the last survey with the autopilot.
     present: BTreeMap<NodeId, String>,
+    /// The cluster of the last survey, and its members.
+    listed: Option<(u64, BTreeSet<NodeId>)>,
 }
 
 impl Routes {
@@ -132,12 +134,18 @@ impl Routes {
         self.declared.clone_from(&survey.own().declared);
         let informed = survey.best_informed();
         self.found.retain(|id, _| informed.is_some_and(|it| it.cluster.members.contains_key(id)));
-        // After `member add`, a plain member cannot tell who it is until raft has reached it.
+        // After `member add`, a plain member cannot tell who it is until raft has reached it. It may have published its
+        // client URLs by then.
         let members = informed
             .filter(|_| is_at_listed_url(survey))
             .into_iter()
             .flat_map(|it| &it.cluster.members);
-        let added = members.filter(|(_, it)| !has_served(it));
+        let listed =
+            informed.map(|it| (it.cluster.id, it.cluster.members.keys().copied().collect()));
+        let before = core::mem::replace(&mut self.listed, listed)
+            .filter(|(cluster, _)| informed.is_some_and(|it| it.cluster.id == *cluster));
+        let is_new = |id| before.as_ref().is_some_and(|(_, members)| !members.contains(id));
+        let added = members.filter(|(id, it)| !has_served(it) || is_new(*id));
         self.found.extend(added.filter_map(|(id, it)| Some((*id, it.peer_urls.first()?.clone()))));
         let place = |(url, report): (&String, &Report)| match &report.stage {
             // A copy of an empty directory has its id too, and may not know yet that the cluster lists that elsewhere.
