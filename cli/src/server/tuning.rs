@@ -85,6 +85,9 @@ const MEMORY_FLAGS: [&str; 2] = [flag!("client-memory-bytes"), flag!("memory-lim
 /// The tuning flags that etcd 3.5 has under no name.
 const LATER_THAN_3_5: [&str; 2] = [flag!("max-learners"), flag!("warning-unary-request-duration")];
 
+/// The feature gates that etcd 3.6 does not know.
+const GATES_LATER_THAN_3_6: [&str; 2] = ["FastLeaseKeepAlive", "PriorityRequest"];
+
 /// The tuning flags of a command line or a configuration file. It prints as a command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tuning {
@@ -208,6 +211,15 @@ impl Tuning {
                         None => lacking.push(gate.to_owned()),
                     }
                 }
+            } else if version.starts_with("3.6.") && name == flag!("feature-gates") {
+                let mut known = Vec::new();
+                for (gate, is_on) in value.split(',').filter_map(|pair| pair.split_once('=')) {
+                    match GATES_LATER_THAN_3_6.contains(&gate) {
+                        true => lacking.push(gate.to_owned()),
+                        false => known.push(format!("{gate}={is_on}")),
+                    }
+                }
+                words.push(format!("--{name}={}", known.join(",")));
             } else {
                 words.push(format!("--{}={value}", if is_3_5 { name_in_3_5(name) } else { name }));
             }
@@ -381,6 +393,11 @@ mod tests {
                 "--corrupt-check-time=1h --feature-gates=CompactHashCheck=true,PriorityRequest=true \
                  --max-learners=2",
                 "--self-repair",
+            ),
+            (
+                "3.6.18",
+                "--corrupt-check-time=1h --feature-gates=CompactHashCheck=true --max-learners=2",
+                "PriorityRequest --self-repair",
             ),
             (
                 "3.5.37",
