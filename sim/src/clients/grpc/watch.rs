@@ -1,6 +1,6 @@
 //! The watch model's requests and events as gRPC messages.
 
-use crate::judge::invariants::committed::Change;
+use crate::judge::invariants::committed::{Change, key_text};
 use crate::judge::invariants::watch::{ObservedChange, ObservedWatch};
 use bytes::Bytes;
 use keel_core::LeaseId;
@@ -43,7 +43,7 @@ pub(crate) fn observed_change(event: &mvccpb::Event) -> ObservedChange {
     let kv = event.kv.clone().unwrap_or_default();
     let deleted = event.r#type == mvccpb::event::EventType::Delete as i32;
     let change = Change {
-        key: text(&kv.key),
+        key: key_text(&kv.key),
         value: (!deleted).then(|| text(&kv.value)),
         lease: if deleted { LeaseId::NONE } else { LeaseId(kv.lease) },
     };

@@ -61,10 +61,13 @@ mod tests {
     use std::time::Duration;
     use tempfile::NamedTempFile;
 
-    /// A key and a lease of it are those that the scenario's clients would take, and another lease expires in the run.
+    /// A key and a lease of it are those that the scenario's clients would take, and another lease expires in the run,
+    /// with keys that are no UTF-8.
     fn snapshot() -> NamedTempFile {
         let mut store = Store::new();
-        for (key, lease) in [("k0", 0), ("k8s/pod", 0), ("k8s/lock", 1 << 40), ("session", 1)] {
+        let lasting: [(&[u8], _); 3] = [(b"k0", 0), (b"k8s/pod", 0), (b"session", 1)];
+        let expiring: [&[u8]; 3] = [b"k8s/lock", b"k8s/\xfe", b"k8s/\xff"];
+        for (key, lease) in lasting.into_iter().chain(expiring.map(|key| (key, 1 << 40))) {
             let (key, value, lease) = (key.into(), "theirs".into(), LeaseId(lease));
             store
                 .put(&Put { key, value, lease, ..Put::default() }, &|_| true)

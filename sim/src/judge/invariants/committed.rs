@@ -38,8 +38,18 @@ impl Change {
         let fields = record::fields(&event.record);
         let value = (!event.tombstone).then(|| text(fields.value));
         let lease = if event.tombstone { LeaseId::NONE } else { fields.lease };
-        Change { key: text(&event.key), value, lease }
+        Change { key: key_text(&event.key), value, lease }
     }
+}
+
+/// A key as text. A snapshot's keys may be binary: they stay distinct, and on their side of each bound in ASCII.
+pub(crate) fn key_text(key: &[u8]) -> String {
+    let mut text = String::with_capacity(key.len());
+    for chunk in key.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|byte| format!("\u{fffd}{byte:02x}")));
+    }
+    text
 }
 
 /// A change, as the first member that applied it reported it.
