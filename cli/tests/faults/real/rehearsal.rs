@@ -102,3 +102,15 @@ fn etcd_takes_writes_after_a_restart_with_a_larger_quota_and_a_disarm() {
         sandbox.run(sandbox.unprivileged("real").arg("--server=./upstream"), *code);
     });
 }
+
+#[test]
+fn a_page_overwrites_only_a_page() {
+    let sandbox = Sandbox::new("members 1\nrun 1s");
+    for (before, code) in [("a snapshot", 2), ("", 0), ("<!DOCTYPE html>an older page", 0)] {
+        files::write(sandbox.path("file"), before);
+        let output = sandbox.run(sandbox.command("trace").args(["--html", "file"]), code);
+        assert_eq!(files::read_to_string(sandbox.path("file")) == before, code == 2, "{output}");
+    }
+    let output = sandbox.run(sandbox.command("real").args(["--html", "scenario.txt"]), 2);
+    assert_contains(&output, "it exists, and is no web page");
+}

@@ -2,8 +2,12 @@
 
 use keel_sim::Scenario;
 use keel_sim::picture::ScenarioPage;
-use std::fs;
+use std::fs::{self, File};
+use std::io::Read;
 use std::path::{Path, PathBuf};
+
+/// How each page begins.
+const DOCTYPE: &str = "<!doctype html>";
 
 /// The file for the page of a scenario. A mistake in its name shows here, and not after a long run.
 pub(crate) fn file_for(scenario: &Path, named: Option<PathBuf>) -> Result<PathBuf, String> {
@@ -12,14 +16,19 @@ pub(crate) fn file_for(scenario: &Path, named: Option<PathBuf>) -> Result<PathBu
     let why = match folder {
         Some(folder) if !folder.is_dir() => "its directory does not exist",
         _ if file.is_dir() => "it is a directory",
-        _ if fs::canonicalize(&file)
-            .is_ok_and(|it| fs::canonicalize(scenario).ok() == Some(it)) =>
-        {
-            "it is the scenario"
-        }
+        _ if has_other_content(&file) => "it exists, and is no web page: give --html another name",
         _ => return Ok(file),
     };
     Err(format!("cannot write {}: {why}", file.display()))
+}
+
+/// A slip on the command line, such as `--html *.txt`, must not cost a scenario, a snapshot or a configuration file.
+fn has_other_content(path: &Path) -> bool {
+    let mut start = Vec::new();
+    let read = |file: File| file.take(DOCTYPE.len() as u64).read_to_end(&mut start);
+    path.is_file()
+        && File::open(path).and_then(read).is_ok_and(|bytes| bytes > 0)
+        && !start.eq_ignore_ascii_case(DOCTYPE.as_bytes())
 }
 
 pub(crate) fn begin(path: &Path, scenario: &Scenario, show_values: bool) -> ScenarioPage {
