@@ -1,6 +1,7 @@
 //! Scenarios that start from a production cluster's snapshot and flags.
 
 use crate::sandbox::Sandbox;
+use keel_testing::disks::small_disk;
 use keel_testing::server::Server;
 use keel_testing::tool::etcdctl;
 use keel_testing::{assert_contains, files, in_parallel, ours, releases};
@@ -113,4 +114,12 @@ fn a_page_overwrites_only_a_page() {
     }
     let output = sandbox.run(sandbox.command("real").args(["--html", "scenario.txt"]), 2);
     assert_contains(&output, "it exists, and is no web page");
+}
+
+#[test]
+fn a_store_that_would_fill_the_disk_is_refused_before_it_is_written() {
+    let sandbox = Sandbox::new("store-size 40MiB");
+    let volume = small_disk(&sandbox.path("tmp"), 150 << 20);
+    let output = sandbox.run(sandbox.command("real").env("TMPDIR", volume.path_from_outside()), 2);
+    assert_contains(&output, "has less than 184 MiB left: free space, or set TMPDIR");
 }

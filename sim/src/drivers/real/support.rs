@@ -1,7 +1,7 @@
 //! Which mechanisms a scenario needs, and whether this machine and these servers have them.
 
 use super::RealRun;
-use super::host::scratch::ScratchDir;
+use super::host::scratch::{ScratchDir, check_space_for};
 use super::host::{freezer, sockets, syncs, volumes};
 use super::server::ServerKind;
 use crate::language::{Action, Knobs, Target};
@@ -49,7 +49,10 @@ impl RealRun {
         }
         (0..machines).try_for_each(|at| self.check_member(at))?;
         // Otherwise a probe would blame the machine.
-        ScratchDir::new().map_err(|error| error.to_string())?;
+        let scratch = ScratchDir::new().map_err(|error| error.to_string())?;
+        let copies = self.scenario.store_bytes().saturating_mul(self.scenario.knobs.members);
+        check_space_for(scratch.path(), copies)
+            .map_err(|error| format!("each member needs a copy of the store, and {error}"))?;
         for mechanism in
             [Mechanism::Links, Mechanism::Syncs, Mechanism::Volumes, Mechanism::Freezer]
         {

@@ -54,14 +54,18 @@ impl Drop for ScratchDir {
 
 /// Fails if a temporary directory is almost full: no verdict may blame a server for that.
 pub(crate) fn check_space(dir: &Path) -> io::Result<()> {
+    check_space_for(dir, 0)
+}
+
+/// Fails if it would be almost full with this much more in it.
+pub(crate) fn check_space_for(dir: &Path, bytes: u64) -> io::Result<()> {
     let stat = rustix::fs::statvfs(dir)?;
+    let needed = FREE_MEBIBYTES_MIN + bytes.div_ceil(1 << 20);
     // A file system without a limit reports no blocks.
-    if stat.f_blocks == 0 || stat.f_bavail.saturating_mul(stat.f_frsize) >= FREE_MEBIBYTES_MIN << 20
-    {
+    if stat.f_blocks == 0 || stat.f_bavail.saturating_mul(stat.f_frsize) >> 20 >= needed {
         return Ok(());
     }
     let dir = dir.display();
-    let why =
-        format!("{dir} has less than {FREE_MEBIBYTES_MIN} MiB left: free space, or set TMPDIR");
+    let why = format!("{dir} has less than {needed} MiB left: free space, or set TMPDIR");
     Err(io::Error::new(io::ErrorKind::StorageFull, why))
 }
