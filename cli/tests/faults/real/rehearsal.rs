@@ -1,6 +1,7 @@
 //! Scenarios that start from a production cluster's snapshot and flags.
 
 use crate::sandbox::Sandbox;
+use keel_testing::disks::small_disk;
 use keel_testing::server::Server;
 use keel_testing::tool::etcdctl;
 use keel_testing::{assert_contains, files, in_parallel, ours, releases};
@@ -101,4 +102,24 @@ fn etcd_takes_writes_after_a_restart_with_a_larger_quota_and_a_disarm() {
         let sandbox = sandbox.with_etcd();
         sandbox.run(sandbox.unprivileged("real").arg("--server=./upstream"), *code);
     });
+}
+
+#[test]
+fn a_page_overwrites_only_a_page() {
+    let sandbox = Sandbox::new("members 1\nrun 1s");
+    for (before, code) in [("a snapshot", 2), ("", 0), ("<!DOCTYPE html>an older page", 0)] {
+        files::write(sandbox.path("file"), before);
+        let output = sandbox.run(sandbox.command("trace").args(["--html", "file"]), code);
+        assert_eq!(files::read_to_string(sandbox.path("file")) == before, code == 2, "{output}");
+    }
+    let output = sandbox.run(sandbox.command("real").args(["--html", "scenario.txt"]), 2);
+    assert_contains(&output, "it exists, and is no web page");
+}
+
+#[test]
+fn a_store_that_would_fill_the_disk_is_refused_before_it_is_written() {
+    let sandbox = Sandbox::new("store-size 40MiB");
+    let volume = small_disk(&sandbox.path("tmp"), 150 << 20);
+    let output = sandbox.run(sandbox.command("real").env("TMPDIR", volume.path_from_outside()), 2);
+    assert_contains(&output, "has less than 184 MiB left: free space, or set TMPDIR");
 }
