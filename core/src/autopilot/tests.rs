@@ -208,7 +208,12 @@ fn the_leader_takes_one_step_that_keeps_the_quorum() {
         // Its successor does not vote yet, so it may be restarting with its old flags.
         ("leader voter learner+added gone", 3, 59, "waiting for m4 to leave"),
         ("leader voter learner+added gone", 3, 60, "remove 4: Undeclared"),
-        ("leader voter learner+added gone+calling", 3, 9999, "waiting for m4, which has called"),
+        (
+            "leader voter learner+added gone+calling",
+            3,
+            9999,
+            "waiting for m4, which has been heard",
+        ),
         ("leader gone gone voter voter", 3, 0, "waiting for m2 to answer"),
         ("leader gone voter+behind", 1, 0, "waiting for m2 to leave"),
         ("leader voter voter+sick", 3, 9999, "waiting for m3 to catch up"),

@@ -51,7 +51,7 @@ fn no_flags_undo_the_change_that_they_have_caused() {
 fn the_leader_outwaits_silent_members_only_where_they_block_a_change() {
     for (places, size, seconds, expected) in [
         ("leader=2 voter=2 gone", 3, 59, "waiting for m3 to leave"),
-        ("leader=2 voter=2 gone+calling", 3, 9999, "waiting for m3, which has called"),
+        ("leader=2 voter=2 gone+calling", 3, 9999, "waiting for m3, which has been heard"),
         ("leader=2 voter=2 gone", 3, 60, "Declare"),
         ("leader=2 voter=2 voter", 3, 9999, "waiting for the same peers in all members' flags"),
         ("leader learner+gone empty", 3, 59, "waiting for m2 to answer"),
