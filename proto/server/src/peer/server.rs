@@ -148,8 +148,13 @@ impl PeerServerState {
             }
             "/members" => {
                 method(&request, Method::GET)?;
-                let list = members::list(&self.shared.handle.latest().cluster);
-                Ok(page_response(StatusCode::OK, JSON, list + "\n"))
+                let cluster = &self.shared.handle.latest().cluster;
+                if cluster.members.is_empty() {
+                    // etcd would ask no other peer, and a wiped member would then start under its old id.
+                    let status = StatusCode::SERVICE_UNAVAILABLE;
+                    return Err(RequestError::new(status, "the member has no log yet"));
+                }
+                Ok(page_response(StatusCode::OK, JSON, members::list(cluster) + "\n"))
             }
             super::corruption::PATH => {
                 method(&request, Method::GET)?;

@@ -27,6 +27,10 @@ const LOG_STATE: &str = "x-keel-log-state";
 /// The log of a running member.
 pub(in crate::member) fn log_state(handle: &Handle) -> LogState {
     let (status, view) = (handle.status(), handle.latest());
+    if view.cluster.members.is_empty() {
+        // It has joined, and the leader has sent it nothing yet.
+        return LogState::Repairing;
+    }
     let is_changed = !view.cluster.version.is_empty() || view.kv.revision() > 1;
     // A bootstrap writes the entries of term 1. A leader's may be committed before this member learns of it.
     let (last_term, _) = handle.last_entry();

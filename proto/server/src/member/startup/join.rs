@@ -23,9 +23,7 @@ async fn fetch_members(host: &AnyHost, config: &Config, patience: Duration) -> O
     let all = config.cluster.members.values().flat_map(|member| &member.peer_urls);
     let others: BTreeSet<&String> = all.filter(|url| !mine.contains(url)).collect();
     for url in others {
-        // A member that has joined lists nobody until the leader has sent it something.
-        let list = ask_at(host, url, patience).await.and_then(|report| report.list);
-        if let Some(list) = list.filter(|it| !it.members.is_empty()) {
+        if let Some(list) = ask_at(host, url, patience).await.and_then(|report| report.list) {
             return Some(list);
         }
     }
