@@ -3,8 +3,6 @@
 //! Without that flag only a sample runs. `.ci/suites` runs the others.
 //! `REWRITE=1` updates the events in the scenarios of the core; read the difference before you commit it.
 
-mod sample;
-
 use keel_sim::coverage::CoveragePoint;
 use keel_sim::explore::explore;
 use keel_sim::mutants::{FAST, Mutation, guards, why_harmless};
@@ -12,7 +10,6 @@ use keel_sim::picture::ScenarioPage;
 use keel_sim::scenario::{Level, Platform, ScenarioFile};
 use keel_sim::{Scenario, turmoil_net};
 use libtest_mimic::{Arguments, Failed, Trial};
-use sample::is_drawn;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -113,7 +110,12 @@ fn main() -> ExitCode {
             cfg!(debug_assertions) && is_fast(mutant) && is_drawn(&name, MUTANT_SAMPLE);
         Trial::test(name, move || is_caught(mutant)).with_ignored_flag(!is_sampled)
     }));
-    sample::run(&Arguments::from_args(), trials)
+    let arguments = Arguments::from_args();
+    // Hundreds of ignored tests would hide the few that this machine cannot run.
+    if !(arguments.list || arguments.ignored || arguments.include_ignored) {
+        trials.retain(|trial| !trial.has_ignored_flag() || arguments.filter.is_some());
+    }
+    libtest_mimic::run(&arguments, trials).exit_code()
 }
 
 /// All scenarios whose only faults are crashes and partitions.
@@ -150,6 +152,11 @@ fn passes_on_turmoil(scenario: &Scenario) -> Verdict {
         Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("turmoil-{:x}.html", report.trace));
     fs::write(&file, page.html())?;
     Err(format!("{why}\n{scenario}\nopen {} in a browser", file.display()).into())
+}
+
+/// By the hash of its name, so that nobody picks the easy ones, and a new test displaces no other.
+fn is_drawn(name: &str, one_of: u64) -> bool {
+    u64::from(crc32fast::hash(name.as_bytes())).is_multiple_of(one_of)
 }
 
 fn scenarios(folder: &str) -> Vec<PathBuf> {

@@ -4,15 +4,12 @@
 //! Without that flag only a sample runs. `.ci/suites` runs the others.
 //! With `--nocapture`, the test of a line that fails prints what the members have logged.
 
-#[path = "../sample/mod.rs"]
-mod sample;
-
 use keel_sim::effects::{Driver, KnownOutcome, cells};
 use libtest_mimic::{Arguments, Failed, Trial};
 use std::process::ExitCode;
 
 /// Of how many tests one is in the sample.
-const SAMPLE: u64 = 24;
+const SAMPLE: u32 = 24;
 
 /// The name of a group, and the folder of its scenarios.
 const OUTCOMES: [(&str, &str); 2] =
@@ -21,9 +18,13 @@ const OUTCOMES: [(&str, &str); 2] =
 fn main() -> ExitCode {
     let arguments = Arguments::from_args();
     // A cell without a row is a test that fails.
-    let trials = trials(arguments.nocapture)
+    let mut trials = trials(arguments.nocapture)
         .unwrap_or_else(|why| vec![Trial::test("the_tables_are_complete", || Err(why.into()))]);
-    sample::run(&arguments, trials)
+    // Hundreds of ignored tests would hide the few that this machine cannot run.
+    if !(arguments.list || arguments.ignored || arguments.include_ignored) {
+        trials.retain(|trial| !trial.has_ignored_flag() || arguments.filter.is_some());
+    }
+    libtest_mimic::run(&arguments, trials).exit_code()
 }
 
 fn trials(prints_logs: bool) -> Result<Vec<Trial>, String> {
@@ -48,7 +49,8 @@ fn trials(prints_logs: bool) -> Result<Vec<Trial>, String> {
     Ok(trials)
 }
 
+/// By the hash of its name, so that nobody picks the easy ones, and a new test displaces no other.
 fn sampled(name: String, test: impl FnOnce() -> Result<(), Failed> + Send + 'static) -> Trial {
-    let is_drawn = sample::is_drawn(&name, SAMPLE);
+    let is_drawn = crc32fast::hash(name.as_bytes()).is_multiple_of(SAMPLE);
     Trial::test(name, test).with_ignored_flag(!is_drawn)
 }

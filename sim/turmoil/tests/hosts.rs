@@ -256,12 +256,11 @@ fn a_leader_without_a_majority_is_not_ready() {
 }
 
 #[test]
-#[should_panic = "panicked"]
 fn a_panic_in_a_member_fails_the_simulation() {
     let mut network = turmoil::Builder::new();
     let mut it = Simulation::on(network.ephemeral_ports(50_000..=50_000), Cluster::builder(THREE));
-    // One port is too few. With `tokio_unstable` the step panics itself, and otherwise it returns an error.
-    it.wait(SECOND);
+    let error = (0..1000).find_map(|_| it.sim.step().err()).expect("one port is too few");
+    assert!(error.to_string().contains("panicked"), "{error}");
 }
 
 #[test]
@@ -356,7 +355,7 @@ fn a_wiped_member_returns_only_with_self_repair() {
         if repairs {
             it.run(async |cluster| expect(cluster.channel_to("a"), "kept").await);
             let log = it.cluster.log("a");
-            for line in ["\"crash\"", "\"wipe-disk\"", "fetched the state from the other members"] {
+            for line in ["\"crash\"", "\"wipe-disk\"", "joining the cluster with an empty log"] {
                 assert!(log.contains(line), "{line} is not in {log}");
             }
         } else {
