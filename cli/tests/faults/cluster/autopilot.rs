@@ -118,6 +118,10 @@ fn a_replaced_host_that_boots_again_makes_no_majority() {
         (1..3).for_each(|nth| places.start(nth));
         places.waits_for(2, "a quorum to confirm").await;
         places.start(0);
+        // Its successor may only be slow to boot, so the operator decides.
+        places.waits_for(2, "start this one on an empty data directory").await;
+        places.lose(2);
+        places.start(2);
         places.at_rest().await;
         places.ctl(&[2], "get k").says(0, "k acknowledged");
     });
@@ -136,7 +140,7 @@ fn new_hosts_that_cannot_call_the_old_one_back_wait_and_name_it() {
         places.start_among(0, &[1, 2]);
         places.wait_for_output(0, "get k", "old").await;
         (1..3).for_each(|nth| places.start_among(nth, &[1, 2]));
-        let caller = format!("{}, which has called", places.launches[0].peer_url());
+        let caller = format!("{}, which has been heard", places.launches[0].peer_url());
         for nth in 1..3 {
             places.waits_for(nth, &caller).await;
             places.ctl(&[nth], "autopilot status").says(11, &caller);

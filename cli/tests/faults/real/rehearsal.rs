@@ -14,7 +14,7 @@ const ROOT: &str = "root:secret";
 /// A server with history, a lease that will expire, a key that the scenario's clients write too, and passwords.
 fn production(program: &Path) -> Server {
     let server = Server::start(program);
-    let ctl = etcdctl(&server.endpoint());
+    let ctl = etcdctl(server.endpoint());
     for line in ["put k8s/pod old", "put k8s/pod new", "put k1 taken", "user add root:secret"] {
         ctl.ok(line);
     }
@@ -52,7 +52,7 @@ fn the_guides_rehearsal_works_as_printed() {
     assert!(page.contains("etcd-3.7") && page.contains("hang-disk leader"), "{output}");
     assert!(!page.contains("production") && !page.contains("k8s/pod"));
     assert!(!sandbox.path("production").exists() && !sandbox.path("production-archive").exists());
-    let written = etcdctl(&server.endpoint()).ok(&["--user", ROOT, "get", "--prefix", "k"]);
+    let written = etcdctl(server.endpoint()).ok(&["--user", ROOT, "get", "--prefix", "k"]);
     assert_eq!(written, "k1\ntaken\nk8s/pod\nnew\n");
 }
 
@@ -66,7 +66,7 @@ fn each_server_gets_the_data_and_the_flags() {
          at 0s limit-disk n2 1GiB",
     );
     let (server, snapshot) = (production(&ours()), sandbox.path("backup.db"));
-    etcdctl(&server.endpoint()).ok(&[
+    etcdctl(server.endpoint()).ok(&[
         "--user",
         ROOT,
         "snapshot",
