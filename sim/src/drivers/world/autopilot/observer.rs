@@ -144,6 +144,8 @@ impl Fleet<'_> {
     /// Checks that all members have all that their cluster has acknowledged.
     pub(super) fn check_final_states(&mut self) -> Result<(), Violation> {
         let revision = self.ledger.borrow().revision();
+        // The writers go on, and a follower may not have applied their very last write yet.
+        let keys = Vec::from_iter(self.ledger.borrow().writes().map(|(_, it)| it.key.clone()));
         self.run_until(self.now().after(self.election()))?;
         for at in 0..self.rollout.size {
             let view = self.world.machines[at].looked.borrow().clone();
@@ -153,10 +155,9 @@ impl Fleet<'_> {
                     format!("{} lacks revision {revision}", name(at)),
                 ));
             };
-            let ledger = self.ledger.borrow();
-            ledger.check_writes(at, &view)?;
+            self.ledger.borrow().check_writes(at, &view)?;
             if self.world.scenario.knobs.may_lose_writes == 0 {
-                check_nothing_lost(&view, ledger.writes().map(|(_, write)| &write.key))?;
+                check_nothing_lost(&view, keys.iter())?;
             }
         }
         Ok(())
