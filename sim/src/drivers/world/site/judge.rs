@@ -402,8 +402,12 @@ impl Site<'_> {
             else {
                 return false;
             };
+            // A copy of an empty directory may run under the same id in another deployment's cluster.
+            let is_elsewhere =
+                |at: usize| self.records.volumes[at].member.is_some_and(|(it, _)| it != cluster);
             self.records.clusters[&cluster].newest.cluster.members.keys().all(|id| {
-                let running = (0..self.layout.machines.len()).filter_map(|it| self.status(it));
+                let machines = (0..self.layout.machines.len()).filter(|it| !is_elsewhere(*it));
+                let running = machines.filter_map(|it| self.status(it));
                 running.filter(|it| it.id == *id).map(|it| it.leader).eq([own.leader])
             })
         };
