@@ -1,6 +1,6 @@
 //! The flags that a rehearsal takes over from a production cluster.
 //!
-//! Only the flags in [`TUNING_FLAGS`] pass. None of them names an address, a file or another cluster, so a member that
+//! Only the flags in `TUNING_FLAGS` pass. None of them names an address, a file or another cluster, so a member that
 //! gets them touches nothing of production's. A new flag of the server stays out until somebody lists it here.
 
 use super::config::CheckedConfig;
