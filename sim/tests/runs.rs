@@ -7,7 +7,7 @@ use keel_sim::coverage::CoveragePoint;
 use keel_sim::explore::explore;
 use keel_sim::mutants::{FAST, Mutation, guards, why_harmless};
 use keel_sim::picture::ScenarioPage;
-use keel_sim::scenario::{Level, Platform, ScenarioFile};
+use keel_sim::scenario::{Expect, Level, Platform, ScenarioFile};
 use keel_sim::{Scenario, turmoil_net};
 use libtest_mimic::{Arguments, Failed, Trial};
 use std::fs;
@@ -131,6 +131,12 @@ fn turmoil_trials() -> Vec<Trial> {
             let mut scenario = file.scenario;
             // turmoil's cuts are of one kind.
             scenario.knobs.refuse = scenario.clone().restricted_to(Platform::Turmoil).knobs.refuse;
+            // No figure is judged there, so none is missed.
+            if let Expect::Broken(name) = &scenario.expect
+                && scenario.objectives.iter().any(|it| it.to_string().starts_with(name))
+            {
+                scenario.expect = Expect::Ok;
+            }
             if turmoil_net::supports(&scenario) && !scenario.actions.is_empty() {
                 let name = format!("turmoil::{group}::{}", name_of(&path));
                 let trial = Trial::test(&name, move || passes_on_turmoil(&scenario));

@@ -374,10 +374,12 @@ async fn healthy(addr: &str) -> io::Result<bool> {
     let mut socket = tokio::net::TcpStream::connect(addr).await?;
     socket.write_all(b"GET /health HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").await?;
     let mut answer = Vec::new();
-    socket.read_to_end(&mut answer).await?;
+    // A server of HTTP/2 resets the connection after its first frame.
+    let ended = socket.read_to_end(&mut answer).await;
     if answer.get(FRAME_TYPE_AT) == Some(&SETTINGS) {
         let read = pb::RangeRequest { key: "health".into(), ..Default::default() };
         return Ok(call(addr, &read).await.is_ok());
     }
+    ended?;
     Ok(answer.windows(6).any(|w| w == b"\"true\""))
 }
