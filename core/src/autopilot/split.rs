@@ -2,6 +2,7 @@
 //! see that, so members look for it in their surveys. The side that yields keeps its files.
 
 use super::{Descent, MemberStage, Running, Survey, majority};
+use crate::startup::has_served;
 use crate::types::NodeId;
 use alloc::string::String;
 
@@ -60,8 +61,12 @@ pub(crate) fn ahead_of_own_log(survey: &Survey) -> Option<&String> {
 /// A sole voter has removed all earlier voters. A peer that lists any other has a history which this log lacks.
 fn knows_later_voter<'a>(survey: &'a Survey, own: &Running) -> Option<&'a String> {
     let is_later = |id| id != own.id && !own.cluster.removed.contains(&id);
-    let knows = |it: &Running| is_later(it.id) && it.cluster.voters().any(|(id, _)| is_later(id));
-    survey.fellows(own).find(|(_, it)| knows(it)).map(|(url, _)| url)
+    let knows = |(url, it): &(&String, &Running)| {
+        // A new etcd lists all members in its flags as voters, until it has applied their additions.
+        let is_applied = |voter| survey.reports[*url].has_autopilot() || has_served(voter);
+        is_later(it.id) && it.cluster.voters().any(|(id, voter)| is_later(id) && is_applied(voter))
+    };
+    survey.fellows(own).find(knows).map(|(url, _)| url)
 }
 
 /// A cluster's right to serve in place of another one. Earlier fields count more.

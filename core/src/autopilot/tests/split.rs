@@ -58,6 +58,16 @@ fn a_sole_voter_yields_to_a_voter_that_it_has_never_had() {
     }
 }
 
+#[test]
+fn a_sole_voter_does_not_yield_to_a_learner_that_lists_only_its_flags() {
+    for (learner, stops) in [("learner+unstarted=0", false), ("learner=0", true)] {
+        let mut survey = survey(&format!("leader {learner}"), 1, 1);
+        let list = &mut running_at(&mut survey, 2).cluster.members;
+        list.values_mut().for_each(|it| it.learner = false);
+        assert_eq!(must_yield(&survey).is_some(), stops, "{learner}");
+    }
+}
+
 /// Makes the cluster `new` a descendant of the cluster `old`.
 fn descend(survey: &mut Survey, [new, old]: [u8; 2], by: Descent) {
     let source = survey.running().find(|(_, it)| it.cluster.id == u64::from(old));
