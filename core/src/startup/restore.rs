@@ -353,18 +353,11 @@ fn last_until<'a>(
 /// Why a directory from `etcdutl` does not run yet. Its first start bootstraps a cluster, so like any bootstrap it
 /// needs the word of the declared members which that cluster does not list.
 pub(super) fn manual_restore_wait(survey: &Survey) -> Option<String> {
-    let (me, own) = (&survey.me, survey.own().running()?);
+    let own = survey.own().running()?;
     let entry = own.cluster.members.get(&own.id)?;
     // The autopilot's first members have no names, and a first leader has the second term.
     if entry.name.is_empty() || !entry.client_urls.is_empty() || own.last.0 > Term(1) {
         return None;
-    }
-    if !entry.peer_urls.contains(me) {
-        return Some(format!(
-            "waiting for an operator: this data directory was restored for {}; empty it, and restore \
-             with --name=NAME --initial-cluster=NAME={me} --initial-advertise-peer-urls={me}",
-            entry.peer_urls.join(",")
-        ));
     }
     let is_in_the_way = |url: &&String| {
         let is_listed = own.cluster.members.values().any(|it| it.peer_urls.contains(url));

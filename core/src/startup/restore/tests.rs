@@ -250,7 +250,8 @@ fn a_directory_from_etcdutl_waits_for_the_members_that_it_does_not_list() {
         (&["a"], Some(runs(8, &["b"], 0)), "stop b and"),
         (&["a", "b"], None, "runs"),
         (&["a", "b"], Some(runs(8, &["b"], 1)), "stop b and"),
-        (&["localhost"], Some(empty(2, false)), "--initial-cluster=NAME=a"),
+        (&["localhost"], Some(empty(2, false)), "runs"),
+        (&["localhost"], Some(runs(8, &["b"], 0)), "stop b and"),
     ] {
         let wait = manual_restore_wait(&survey([runs(7, listed, 0)].into_iter().chain(other)));
         assert!(wait.as_deref().unwrap_or("runs").contains(expected), "{listed:?}: {wait:?}");

@@ -123,9 +123,9 @@ impl Site<'_> {
                 self.empty(|site, it| it == at && waits && site.is_needless_copy(it))
             }
             Remedy::EmptyStray => self.empty(|site, it| {
-                site.records.volumes[it]
-                    .member
-                    .is_some_and(|(cluster, _)| Some(cluster) != site.records.wanted)
+                let is_named = details.page.activity.contains(&site.url_of(it));
+                site.records.history_on(it).is_some() && !site.records.holds_wanted(it)
+                    || is_named && site.is_needless_copy(it)
             }),
             Remedy::Update => self.update(),
             Remedy::Confirm => self.confirm(at, details),

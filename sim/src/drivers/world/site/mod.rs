@@ -142,7 +142,8 @@ impl Site<'_> {
 
     /// The id under which `member add` has listed an empty machine, if that id has never run.
     fn added_id(&self, at: usize) -> Option<NodeId> {
-        let (id, _) = self.entry_at(at)?;
+        // A restore lists its members with their names, whatever was added at their URLs before.
+        let (id, _) = self.entry_at(at).filter(|(_, it)| !it.is_started())?;
         let is_new = self.records.added.contains(&self.url_of(at))
             && !self.records.ran_until.contains_key(&id);
         (is_new && self.records.volumes[at].member.is_none()).then_some(id)
