@@ -8,6 +8,7 @@ use std::time::Duration;
 
 /// What runs before the first step, and which steps follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Opening {
     /// Three members that have served since their disks were saved, under an operator who knows machines.
     Serving,
@@ -19,6 +20,7 @@ pub enum Opening {
 
 /// The cluster to which an operator applies etcd's manual.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[non_exhaustive]
 pub enum FirstCluster {
     /// Three members with the autopilot.
     Adopted,
