@@ -16,7 +16,7 @@ mod site;
 
 use host::Program;
 use keel_testing::{block_on, in_parallel};
-use operator::{Operator, Success};
+use operator::{Failure, Operator, Success};
 use refusals::Refusal;
 use script::Script;
 use std::collections::BTreeSet;
@@ -26,12 +26,15 @@ use std::sync::Mutex;
 /// The cases that CI runs. Together they meet each refusal of the manual.
 const SAMPLE: &str = "
     grow-one/exact/half,
-    kubeadm-join/exact/autopilot,
+    kubeadm-join/exact/half,
     replace-dead/return-4/half,
+    replace-live/exact/autopilot,
     new-url/skip-1/autopilot,
     restore/exact/half,
+    restore/skip-2/autopilot,
     force/exact/autopilot,
     force-plain/skip-3/plain,
+    force-plain/skip-3/autopilot,
     force-plain/return-3/autopilot";
 
 /// Runs mostly wait.
@@ -117,11 +120,11 @@ fn compare(
     let findings = || findings.lock().expect("no thread fails with the lock");
     let model = match run(script, Twin::Etcd, None, &[]) {
         Ok(model) => model,
-        Err(why) if script.is_exact() => {
+        Err(Failure { why, is_at_end }) if script.is_exact() || !is_at_end => {
             println!("{}/etcd: FAILED {why}", script.name);
             return findings().failed.push(format!("{}/etcd", script.name));
         }
-        Err(why) => {
+        Err(Failure { why, .. }) => {
             println!("{}/etcd: ends badly {}", script.name, why.lines().next().unwrap_or_default());
             findings().void += cases.len();
             return;
@@ -137,7 +140,7 @@ fn compare(
                 findings.passed += 1;
                 findings.refusals.extend(refusals);
             }
-            Err(why) => {
+            Err(Failure { why, .. }) => {
                 println!("{name}: FAILED {why}");
                 findings().failed.push(name);
             }
@@ -151,7 +154,8 @@ fn run(
     twin: Twin,
     model: Option<&Success>,
     refusals: &[Refusal],
-) -> Result<Success, String> {
+) -> Result<Success, Failure> {
     let run = || block_on(Operator::run(script, twin, model, refusals));
-    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err("with a panic".into()))
+    let panicked = |_| Err(Failure { why: "with a panic".into(), is_at_end: false });
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(panicked)
 }

@@ -20,8 +20,13 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 const PATIENCE: Duration = Duration::from_secs(12);
 /// How long an operator looks at a step that has no need to succeed, or at a message before acting on it.
 const GLANCE: Duration = Duration::from_secs(3);
+/// How long a person takes to get to a host after the removal of its member. An autopilot needs less to add it again.
+const WALK: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(300);
 const FORCE: &str = "--force-new-cluster";
+/// The condition of advice that gives up a cluster. Without it, such advice would end any wait.
+const ONLY_IF_LOST: &str = "only if their data is lost";
+const NOTHING_LEFT: &str = "there is nothing to recover";
 
 /// What a step is to bring about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,6 +60,14 @@ pub(super) struct Success {
     pub(super) refusals: BTreeSet<String>,
 }
 
+/// A run that has not.
+pub(super) struct Failure {
+    /// What went wrong, and then what the operator and the hosts have seen.
+    pub(super) why: String,
+    /// Whether all steps were taken. Any other failure says nothing about the script.
+    pub(super) is_at_end: bool,
+}
+
 pub(super) struct Operator<'a> {
     script: &'a Script,
     /// etcd's run of the script. This run must get as far in each step, and end as well.
@@ -77,13 +90,12 @@ pub(super) struct Operator<'a> {
 }
 
 impl Operator<'_> {
-    /// Runs a script. The error says what went wrong, and then what the operator and the hosts have seen.
     pub(super) async fn run(
         script: &Script,
         twin: Twin,
         model: Option<&Success>,
         refusals: &[Refusal],
-    ) -> Result<Success, String> {
+    ) -> Result<Success, Failure> {
         let mut operator = Operator {
             script,
             model,
@@ -100,7 +112,10 @@ impl Operator<'_> {
         };
         match operator.carry_out(twin).await {
             Ok(()) => Ok(operator.success),
-            Err(why) => Err(format!("{why}\n{}{}", operator.timeline, operator.site.describe())),
+            Err(why) => Err(Failure {
+                why: format!("{why}\n{}{}", operator.timeline, operator.site.describe()),
+                is_at_end: operator.step > script.steps.len(),
+            }),
         }
     }
 
@@ -191,7 +206,7 @@ impl Operator<'_> {
                 self.leaving = None;
                 self.pursue(Goal::Removed(name)).await?;
                 // The guide says that the member stops by itself, so the operator looks for that.
-                let _ = within(GLANCE, async || !self.site.host(name).runs()).await;
+                let _ = within(WALK, async || !self.site.host(name).runs()).await;
             }
             Verb::Save => self.pursue(Goal::Saved(name)).await?,
             Verb::Restore => self.pursue(Goal::Restored(name)).await?,
@@ -304,8 +319,7 @@ impl Operator<'_> {
         let message = self.site.host(name).message();
         let found = self.refusals.iter().find_map(|it| Some((it, it.advice(&message)?)));
         let Some((refusal, advice)) = found else { return Ok(false) };
-        if matches!(advice, Advice::ForceSurvivor) && !self.write_everywhere().await.is_empty() {
-            // That advice is only for a cluster without a quorum.
+        if message.contains(ONLY_IF_LOST) && !self.has_lost_quorum().await {
             return Ok(false);
         }
         self.note(&format!("  {name} advises {advice:?}"));
@@ -314,8 +328,18 @@ impl Operator<'_> {
             Advice::Etcdctl(words) => self.run_etcdctl(name, words).await?,
             Advice::SelfRepair => self.site.host(name).start(&["--self-repair"]).await,
             Advice::ForceSurvivor => Box::pin(self.force_survivor_for(name)).await?,
+            Advice::Empty => {
+                let host = self.site.host(name);
+                host.stop().await;
+                host.erase();
+                host.start(&[]).await;
+            }
         }
         Ok(true)
+    }
+
+    async fn has_lost_quorum(&mut self) -> bool {
+        self.script.loses_majority() && self.write_everywhere().await.is_empty()
     }
 
     async fn run_etcdctl(&mut self, name: HostName, words: &str) -> Result<(), String> {
@@ -328,8 +352,13 @@ impl Operator<'_> {
             true => self.site.host(name).etcdctl().args(words).args("--yes"),
             false => etcdctl(&self.site.members().await?.0).args(words),
         };
-        let works = async || such_that(tool.run(""), |output| output.status.success());
-        within(TIMEOUT, works).await.map(drop).map_err(|seen| format!("the advice fails: {seen}"))
+        // A repeated step may find nothing left to do.
+        let works = async || match such_that(tool.run(""), |output| output.status.success()) {
+            Ok(_) => Ok(()),
+            Err(seen) if seen.contains(NOTHING_LEFT) => self.site.write_at(name).await,
+            Err(seen) => Err(seen),
+        };
+        within(TIMEOUT, works).await.map_err(|seen| format!("the advice fails: {seen}"))
     }
 
     async fn force_survivor_for(&mut self, name: HostName) -> Result<(), String> {

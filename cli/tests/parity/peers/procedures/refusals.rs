@@ -11,7 +11,7 @@ const HEADING: &str = "\n## etcd's procedures\n";
 pub(super) struct Refusal {
     /// A part of keel's message.
     pub(super) says: String,
-    /// The flag that the message names, or the beginning of its command.
+    /// The flag or the step that the message names, or the beginning of its command.
     command: String,
 }
 
@@ -24,6 +24,8 @@ pub(super) enum Advice<'a> {
     SelfRepair,
     /// Restart another host with `--force-new-cluster`, and add this one to it.
     ForceSurvivor,
+    /// Restart the host on an empty data directory.
+    Empty,
 }
 
 impl Refusal {
@@ -50,6 +52,7 @@ impl Refusal {
         match self.command.as_str() {
             "--self-repair" => Some(Advice::SelfRepair),
             "--force-new-cluster" => Some(Advice::ForceSurvivor),
+            "move their files away" => Some(Advice::Empty),
             _ => {
                 let command = code_in(message).find(|it| it.starts_with(&self.command))?;
                 command.strip_prefix("etcdctl ").map(Advice::Etcdctl)

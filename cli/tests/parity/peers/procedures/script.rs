@@ -139,6 +139,12 @@ impl Script {
         self.name.ends_with("/exact")
     }
 
+    /// Whether most hosts of the first cluster fail.
+    pub(super) fn loses_majority(&self) -> bool {
+        let events = self.steps.iter().filter(|step| step.verb.is_event());
+        events.flat_map(|step| &step.hosts).count() * 2 > self.first.len()
+    }
+
     /// All hosts that take part.
     pub(super) fn hosts(&self) -> BTreeSet<HostName> {
         self.steps.iter().flat_map(|step| &step.hosts).chain(&self.first).copied().collect()
