@@ -5,7 +5,7 @@
 //! on it. That voter must answer at its listed URL, under its id and the cluster's: a clone or a reused address must not
 //! stop a cluster. Silence takes nothing back. One word stops a member, but [proves](Standing) nothing about its files.
 
-use super::{Running, Standing, Survey, Wait, majority};
+use super::{Running, Standing, Survey, Wait};
 use crate::types::NodeId;
 use alloc::string::String;
 
@@ -60,22 +60,18 @@ impl FenceWatch {
 
 impl Fence {
     fn raised_by(by: NodeId, survey: &Survey) -> Option<Fence> {
-        let (own, (_, voter)) = (survey.own().running()?, listed_voter(survey, by)?);
+        let (own, voter) = (survey.own().running()?, listed_voter(survey, by)?);
         // A member that has a leader misses few changes, and each of those removes one voter.
-        let dropped =
-            own.cluster.voters().filter(|(id, _)| !voter.cluster.members.contains_key(id));
-        let is_quorum = dropped.count() >= majority(own.cluster.voters().count());
-        voter
-            .cluster
-            .removed
-            .contains(&own.id)
-            .then_some(Fence { by, has_forked: is_quorum && own.leader != NodeId::NONE })
+        let has_dropped_quorum =
+            own.cluster.is_quorum(|id| !voter.cluster.members.contains_key(&id));
+        let fence = Fence { by, has_forked: has_dropped_quorum && own.is_led() };
+        voter.cluster.removed.contains(&own.id).then_some(fence)
     }
 
     /// Whether the voter lists the member again. A record also outlasts a time without the autopilot, in which the
     /// operator may have dropped that voter.
     fn is_lifted(self, survey: &Survey, own: &Running) -> bool {
-        let lists_member = |(_, it): (_, &Running)| it.cluster.members.contains_key(&own.id);
+        let lists_member = |it: &Running| it.cluster.members.contains_key(&own.id);
         self.url(survey).is_none() || listed_voter(survey, self.by).is_some_and(lists_member)
     }
 
@@ -107,8 +103,9 @@ impl Fence {
 }
 
 /// Another voter in the list of the member that has made the survey, if it answers where that list has it.
-fn listed_voter(survey: &Survey, id: NodeId) -> Option<(&String, &Running)> {
+fn listed_voter(survey: &Survey, id: NodeId) -> Option<&Running> {
     let own = survey.own().running().filter(|own| own.id != id)?;
     let (_, listed) = own.cluster.voters().find(|(voter, _)| *voter == id)?;
-    survey.fellows(own).find(|(url, it)| it.id == id && listed.peer_urls.contains(url))
+    let mut answers = survey.fellows(own).filter(|(url, _)| listed.peer_urls.contains(url));
+    answers.find(|(_, it)| it.id == id).map(|(_, it)| it)
 }

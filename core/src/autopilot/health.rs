@@ -1,7 +1,7 @@
 //! How many failures a cluster can take, and which survivor is best when it has had too many.
 
 use super::location::{is_unconfirmed, locate};
-use super::{MemberStage, Peers, Running, Survey, Wait, majority};
+use super::{MemberStage, Peers, Report, Running, Survey, Wait, majority};
 use crate::types::{Index, NodeId};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -18,33 +18,24 @@ pub struct Health {
 }
 
 impl Health {
-    /// A member has caught up if it has applied `committed`, which was committed a round earlier.
-    pub(super) fn of(survey: &Survey, committed: Index) -> Health {
-        let Some(Running { cluster, leader, .. }) = survey.best_informed() else {
-            return Health::default();
+    /// With the members that would be healthy, but have one of the `sick` URLs. A member has caught up if it has
+    /// applied `committed`, which was committed a round earlier.
+    pub(super) fn of(
+        survey: &Survey,
+        informed @ Running { cluster, .. }: &Running,
+        committed: Index,
+        sick: &Peers,
+    ) -> (Health, BTreeSet<NodeId>) {
+        let follows = |(url, it): (&String, &Running)| {
+            it.leader == informed.leader && it.applied >= committed
+                || !survey.reports[url].has_autopilot()
         };
-        let is_healthy = |id: &NodeId| {
-            locate(survey, *id).is_some_and(|(url, it)| {
-                let follows = it.leader == *leader && it.applied >= committed;
-                *leader != NodeId::NONE && (follows || !survey.reports[url].has_autopilot())
-            })
-        };
-        let healthy: BTreeSet<NodeId> =
-            cluster.members.keys().copied().filter(is_healthy).collect();
+        let members = cluster.members.keys().copied();
+        let (sick, healthy): (_, BTreeSet<_>) = members
+            .filter(|id| informed.is_led() && locate(survey, *id).is_some_and(follows))
+            .partition(|id| cluster.members[id].peer_urls.iter().any(|url| sick.contains(url)));
         let healthy_voters = cluster.voters().filter(|(id, _)| healthy.contains(id)).count();
-        Health { voters: cluster.voters().count(), healthy, healthy_voters }
-    }
-
-    /// Takes the members at these URLs out of the healthy ones. Returns those that were among them.
-    pub(super) fn exclude(&mut self, survey: &Survey, urls: &Peers) -> BTreeSet<NodeId> {
-        let mut excluded = BTreeSet::new();
-        for (id, member) in survey.best_informed().into_iter().flat_map(|it| &it.cluster.members) {
-            if member.peer_urls.iter().any(|url| urls.contains(url)) && self.healthy.remove(id) {
-                self.healthy_voters -= usize::from(!member.learner);
-                excluded.insert(*id);
-            }
-        }
-        excluded
+        (Health { voters: cluster.voters().count(), healthy, healthy_voters }, sick)
     }
 
     /// How many more voters may fail; `None` without a healthy quorum.
@@ -64,22 +55,15 @@ pub fn wait_for_leader(survey: &Survey) -> Wait {
     let Some(informed @ Running { cluster, .. }) = survey.best_informed() else {
         return Wait::Quorum;
     };
-    let is_majority = |counts: &dyn Fn(NodeId) -> bool| {
-        cluster.voters().filter(|(id, _)| counts(*id)).count() >= majority(cluster.voters().count())
-    };
-    // A member votes while it waits for its first state.
-    let has_joined = |id| {
-        let mut stages = survey.reports.values().map(|it| &it.stage);
-        stages.any(
-            |it| matches!(it, MemberStage::Empty { id: own, is_fetching: true, .. } if *own == id),
-        )
-    };
     let runs = |id| {
-        let mut fellows = survey.fellows(informed);
-        fellows.any(|(url, it)| it.id == id && !is_unconfirmed(informed, (url, it)))
-            || has_joined(id)
+        // A member votes while it waits for its first state.
+        let has_joined = |it: &Report| {
+            it.member() == id && matches!(it.stage, MemberStage::Empty { is_fetching: true, .. })
+        };
+        survey.fellows(informed).any(|it| it.1.id == id && !is_unconfirmed(informed, it))
+            || survey.reports.values().any(has_joined)
     };
-    if informed.leader != NodeId::NONE || is_majority(&runs) {
+    if informed.is_led() || cluster.is_quorum(runs) {
         return Wait::Election;
     }
     // Each majority has all committed entries. One that lacks any consists of stale copies.
@@ -88,7 +72,7 @@ pub fn wait_for_leader(survey: &Survey) -> Wait {
         |id| locate(survey, id).is_some() && !(mutant!(MoveNeedsNewestLog) && is_behind(id));
     let found = cluster.members.keys().filter_map(|id| locate(survey, *id));
     let moved = found.filter(|it| is_unconfirmed(informed, *it)).map(|(url, _)| url.clone());
-    match is_majority(&answers) && !is_majority(&is_behind) {
+    match cluster.is_quorum(answers) && !cluster.is_quorum(is_behind) {
         true => Wait::Confirmation(moved.collect()),
         false => Wait::Quorum,
     }
@@ -103,14 +87,10 @@ pub fn best_survivor(survey: &Survey) -> Option<&String> {
 
 /// The member with the newest log, unless its cluster already has a successor.
 pub(super) fn newest_log(survey: &Survey) -> Option<&String> {
-    if survey
-        .own()
-        .running()
-        .is_some_and(|own| survey.knows_removed(NodeId(own.cluster.id)).is_some())
-    {
+    let cluster = &survey.best_informed()?.cluster;
+    if survey.own().running().and(survey.knows_removed(NodeId(cluster.id))).is_some() {
         return None;
     }
-    let cluster = &survey.best_informed()?.cluster;
     // A removed member waits for a quorum to confirm that, and takes no request for a recovery.
     let is_member = |it: &Running| it.cluster.id == cluster.id && !cluster.removed.contains(&it.id);
     let able =

@@ -1,16 +1,16 @@
 //! What the leader does to bring the membership to its declaration.
 
-use super::adoption::Adoption;
 use super::location::{is_unconfirmed, locate};
+use super::observations::{Observations, is_lost};
 use super::{
-    DesiredMembership, Health, MemberStage, Peers, Report, Running, Signs, Survey, Wait, majority,
+    DesiredMembership, Health, MemberStage, Report, Running, Signs, Survey, Wait, majority,
     wait_for_leader,
 };
 use crate::members::{Cluster, Member};
 use crate::node::LINK_UPTIME_MIN;
-use crate::types::{Index, Instant, NodeId};
+use crate::types::{Instant, NodeId};
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use core::time::Duration;
 
@@ -25,26 +25,11 @@ const REMOVAL_PATIENCE: u32 = 10;
 /// asks as seldom.
 const ADDRESS_PATIENCE: Duration = Duration::from_secs(60);
 
-/// What a member remembers from one survey to the next.
+/// What a running member decides from its surveys.
 #[derive(Clone, Debug)]
 pub struct Autopilot {
     election: Duration,
-    /// The highest commit index of the last survey.
-    committed: Index,
-    health: Health,
-    /// The members that would be healthy, but say that they cannot help to commit. They may still have clients.
-    sick: BTreeSet<NodeId>,
-    /// The members that call, and cannot be called back.
-    unreached: Peers,
-    /// Since when members have neither answered nor called.
-    silent_since: BTreeMap<NodeId, Instant>,
-    adoption: Adoption,
-    /// The members that have lost their volumes, with their URLs and since when, until a voter has their place.
-    lost: BTreeMap<NodeId, (String, Instant)>,
-    /// The URL of the last learner, and when it has last made progress.
-    learner: (String, Instant),
-    /// The different flags among those who answer, and since when there have been just these.
-    flags: (BTreeSet<Peers>, Instant),
+    seen: Observations,
     /// By URL, the last reports of members that are recovering the cluster.
     recovering: BTreeMap<String, Report>,
     /// By URL, when members were last found at a new address.
@@ -83,27 +68,15 @@ impl Autopilot {
     /// That of a member with this election timeout.
     #[must_use]
     pub fn new(election: Duration) -> Autopilot {
-        Autopilot {
-            election,
-            committed: Index(0),
-            health: Health::default(),
-            sick: BTreeSet::new(),
-            unreached: Peers::new(),
-            silent_since: BTreeMap::new(),
-            adoption: Adoption::default(),
-            lost: BTreeMap::new(),
-            learner: (String::new(), Instant(0)),
-            flags: (BTreeSet::new(), Instant(0)),
-            recovering: BTreeMap::new(),
-            moved: BTreeMap::new(),
-        }
+        let (seen, recovering, moved) = Default::default();
+        Autopilot { election, seen, recovering, moved }
     }
 
     /// Adds to a survey the members that were recovering the cluster when they last answered, while there is no
     /// leader. They start again for that, and their silence must not let a second one begin.
     pub fn complete(&mut self, survey: &mut Survey) {
         let earlier = core::mem::take(&mut self.recovering);
-        if survey.running().all(|(_, it)| it.leader == NodeId::NONE) {
+        if survey.running().all(|(_, it)| !it.is_led()) {
             for (url, report) in earlier {
                 survey.reports.entry(url).or_insert(report);
             }
@@ -120,70 +93,14 @@ impl Autopilot {
     /// The same, with what else the survey has shown.
     #[doc(hidden)]
     pub fn observe_with(&mut self, now: Instant, survey: &Survey, signs: &Signs) {
-        let informed = survey.best_informed();
-        let committed = informed.map(|it| it.commit).unwrap_or_default();
-        // Indexes begin anew with a cluster.
-        self.health = Health::of(survey, self.committed.min(committed));
-        self.sick = self.health.exclude(survey, &signs.sick);
-        self.unreached.clone_from(&signs.unreached);
-        self.committed = committed;
-        let members = informed.into_iter().flat_map(|it| &it.cluster.members);
-        let silent =
-            members.filter(|(id, it)| survey.at(it).is_none() && locate(survey, **id).is_none());
-        let since = |id| self.silent_since.get(&id).copied().unwrap_or(now);
-        let calls = |it: &Member| it.peer_urls.iter().any(|url| signs.unreached.contains(url));
-        self.silent_since =
-            silent.map(|(id, it)| (*id, if calls(it) { now } else { since(*id) })).collect();
-        let flags = survey.reports.values().map(|it| it.declared.clone()).collect();
-        if self.flags.0 != flags {
-            self.flags = (flags, now);
-        }
-        self.adoption.observe(survey);
-        if let Some(Running { cluster, .. }) = informed {
-            self.observe_losses(now, survey, cluster);
-            self.observe_learner(now, survey, cluster, &signs.sick);
-        }
-    }
-
-    fn observe_losses(&mut self, now: Instant, survey: &Survey, cluster: &Cluster) {
-        let named = DesiredMembership::of_flags(cluster.id, survey).peers;
-        self.lost.retain(|id, (url, _)| match cluster.members.get(id) {
-            Some(member) => is_lost(survey, *id, member),
-            None => {
-                named.contains(url) && cluster.voters().all(|(_, it)| !it.peer_urls.contains(url))
-            }
-        });
-        for (id, member) in cluster.members.iter().filter(|(id, it)| is_lost(survey, **id, it)) {
-            let url = member.peer_urls.iter().find(|url| survey.reports.contains_key(*url));
-            self.lost.entry(*id).or_insert((url.expect("a process is there").clone(), now));
-        }
-    }
-
-    fn observe_learner(&mut self, now: Instant, survey: &Survey, cluster: &Cluster, sick: &Peers) {
-        let learner = cluster.members.values().find(|it| it.learner);
-        let advances = |url: &String| match survey.reports.get(url).map(|it| &it.stage) {
-            // A lost voter's return goes before a new member's join, however far that has got.
-            _ if sick.contains(url) || !self.lost.is_empty() && !self.is_vacated(url) => false,
-            Some(MemberStage::Running(it)) => it.leader != NodeId::NONE,
-            Some(MemberStage::Empty { is_fetching, .. }) => *is_fetching,
-            _ => false,
-        };
-        match learner.and_then(|it| it.peer_urls.first()) {
-            Some(url) if *url == self.learner.0 && !advances(url) => {}
-            Some(url) => self.learner = (url.clone(), now),
-            None => self.learner.1 = now,
-        }
-    }
-
-    fn is_vacated(&self, url: &String) -> bool {
-        self.lost.values().any(|(it, _)| it == url)
+        self.seen.observe(now, survey, signs);
     }
 
     /// Whether a cluster has a member without the autopilot, so that its operator changes the membership.
     #[doc(hidden)]
     #[must_use]
     pub fn is_manual(&self, cluster: &Cluster) -> bool {
-        self.adoption.plain_member(cluster).is_some()
+        self.seen.plain_member(cluster).is_some()
     }
 
     /// Notes that the member with this URL has a new address.
@@ -201,15 +118,12 @@ impl Autopilot {
         survey: &Survey,
         declaration: &DesiredMembership,
     ) -> bool {
-        let Some(Running { id, cluster, leader, .. }) = survey.own().running() else {
-            return false;
-        };
-        let decision = Decision { autopilot: self, now, me: *id, cluster, declaration, survey };
-        let stays = |id| cluster.members.get(id).is_some_and(|it| declaration.includes(it));
+        let Some(decision) = self.decision(now, survey, declaration) else { return false };
+        let Running { id, cluster, leader, .. } = decision.me;
         let is_known =
             |url| self.moved.get(url).is_none_or(|at| now.since(*at) >= ADDRESS_PATIENCE);
         decision.next_to_leave().is_some_and(|(leaving, _)| leaving == *id)
-            && stays(leader)
+            && cluster.members.get(leader).is_some_and(|it| declaration.includes(it))
             && !self.is_manual(cluster)
             && declaration.peers.iter().any(is_known)
             && declaration.next(cluster.id, survey, false).is_none()
@@ -220,7 +134,7 @@ impl Autopilot {
     #[doc(hidden)]
     #[must_use]
     pub fn must_undrain(&self, now: Instant, survey: &Survey, drained: Instant) -> bool {
-        let costs_nothing = self.health.failure_tolerance().is_some_and(|it| it > 0)
+        let costs_nothing = self.health().failure_tolerance().is_some_and(|it| it > 0)
             || wait_for_leader(survey) == Wait::Quorum;
         let elections = if costs_nothing { REMOVAL_PATIENCE } else { 3 * SILENCE_PATIENCE };
         // The leader refuses a removal while its links are new.
@@ -230,7 +144,7 @@ impl Autopilot {
     /// The health in the last survey.
     #[must_use]
     pub fn health(&self) -> &Health {
-        &self.health
+        &self.seen.health
     }
 
     /// The next step after [`observe`](Autopilot::observe), if the member that has made the survey leads.
@@ -243,26 +157,18 @@ impl Autopilot {
         committed: Option<&DesiredMembership>,
     ) -> Option<Step> {
         let me = survey.own().running().filter(|me| me.leader == me.id)?;
-        let cluster = &me.cluster;
-        if self.is_manual(cluster) {
+        if self.is_manual(&me.cluster) {
             return self.assist(now, survey);
         }
         let Some(declaration) = committed else {
-            let present = DesiredMembership::of_members(cluster, &survey.own().declared);
-            return Some(Step::Declare(present.next(cluster.id, survey, false).unwrap_or(present)));
+            let present = DesiredMembership::of_members(&me.cluster, &survey.own().declared);
+            return Some(Step::Declare(
+                present.next(me.cluster.id, survey, false).unwrap_or(present),
+            ));
         };
-        let last_change = self.silent_since.values().copied().fold(self.flags.1, Instant::max);
-        let has_waited = self.is_over(now, last_change, SILENCE_PATIENCE);
-        let decision = Decision { autopilot: self, now, me: me.id, cluster, declaration, survey };
-        if let Some(next) = decision.reassign_place() {
-            return Some(Step::Declare(next));
-        }
-        let step = match declaration.next(cluster.id, survey, has_waited) {
-            Some(next) => Step::Declare(next),
-            None => decision.step(),
-        };
-        decision.assert_safe(&step);
-        Some(step)
+        let decision = self.decision(now, survey, declaration)?;
+        let reassigned = decision.reassign_place().map(Step::Declare);
+        Some(reassigned.unwrap_or_else(|| decision.checked(decision.step())))
     }
 
     /// The next step of any member, while it has a leader and the cluster [is manual](Autopilot::is_manual). That
@@ -270,37 +176,34 @@ impl Autopilot {
     #[doc(hidden)]
     #[must_use]
     pub fn assist(&self, now: Instant, survey: &Survey) -> Option<Step> {
-        let Running { id, cluster, leader, .. } = survey.own().running()?;
-        let plain = self.adoption.plain_member(cluster).filter(|_| *leader != NodeId::NONE)?;
-        // The committed one is from before the operator's changes.
-        let declaration = &DesiredMembership::of_flags(cluster.id, survey);
-        let decision = Decision { autopilot: self, now, me: *id, cluster, declaration, survey };
-        let step = match decision.replace_lost() {
-            Some(step) if leader == id => step,
+        // The committed membership is from before the operator's changes.
+        let decision = self.decision(now, survey, &self.seen.named).filter(|it| it.me.is_led())?;
+        let plain = self.seen.plain_member(decision.cluster)?;
+        Some(decision.checked(match decision.replace_lost() {
+            Some(step) if decision.me.leader == decision.me.id => step,
             Some(_) => Step::Rest,
             None => decision.advice(plain).map_or(Step::Rest, Step::Wait),
-        };
-        decision.assert_safe(&step);
-        Some(step)
+        }))
     }
 
-    fn is_over(&self, now: Instant, since: Instant, elections: u32) -> bool {
-        now.since(since) >= self.election * elections
+    fn decision<'a>(
+        &'a self,
+        now: Instant,
+        survey: &'a Survey,
+        declaration: &'a DesiredMembership,
+    ) -> Option<Decision<'a>> {
+        let me @ Running { cluster, .. } = survey.own().running()?;
+        let (seen, patience) = (&self.seen, self.election * SILENCE_PATIENCE);
+        Some(Decision { seen, now, patience, me, cluster, declaration, survey })
     }
-}
-
-/// Whether the process at a member's place says that it is not that member any more, and the member has not moved.
-fn is_lost(survey: &Survey, id: NodeId, member: &Member) -> bool {
-    let stage = survey.at(member).map(|report| &report.stage);
-    matches!(stage, Some(MemberStage::Empty { id: drawn, .. }) if *drawn != id)
-        && locate(survey, id).is_none()
 }
 
 /// What one decision rests on.
 struct Decision<'a> {
-    autopilot: &'a Autopilot,
+    seen: &'a Observations,
     now: Instant,
-    me: NodeId,
+    patience: Duration,
+    me: &'a Running,
     cluster: &'a Cluster,
     declaration: &'a DesiredMembership,
     survey: &'a Survey,
@@ -308,6 +211,11 @@ struct Decision<'a> {
 
 impl Decision<'_> {
     fn step(&self) -> Step {
+        let last_change = self.seen.silent_since.values().fold(&self.seen.flags.1, Ord::max);
+        let has_waited = self.is_long_ago(*last_change);
+        if let Some(next) = self.declaration.next(self.cluster.id, self.survey, has_waited) {
+            return Step::Declare(next);
+        }
         let change =
             || self.remove_useless().or_else(|| self.grow(|_| true)).or_else(|| self.shrink());
         let change = self.has_quorum_without(NodeId::NONE).then(change).flatten();
@@ -319,7 +227,7 @@ impl Decision<'_> {
         let mut members = self.cluster.members.iter();
         let lost = members.find(|(id, member)| self.needs_new_id(**id, member));
         lost.map(|(id, _)| Step::Remove(*id, Removal::Lost))
-            .or_else(|| self.grow(|url| self.autopilot.is_vacated(url)))
+            .or_else(|| self.grow(|url| self.seen.is_vacated(url)))
             .filter(|_| self.has_quorum_without(NodeId::NONE))
     }
 
@@ -336,10 +244,10 @@ impl Decision<'_> {
         }
     }
 
-    /// What holds for each step, whichever rule has chosen it and whatever peers report.
-    fn assert_safe(&self, step: &Step) {
-        let Decision { me, cluster, declaration, survey, .. } = *self;
-        match step {
+    /// Asserts what holds for each step, whichever rule has chosen it and whatever peers report.
+    fn checked(&self, step: Step) -> Step {
+        let Decision { seen, me, cluster, declaration, survey, .. } = *self;
+        match &step {
             Step::Rest | Step::Wait(_) => {}
             Step::Declare(next) => {
                 let agrees =
@@ -357,56 +265,49 @@ impl Decision<'_> {
             }
             Step::Promote(id) => {
                 assert!(self.is_healthy(*id), "a new voter has caught up");
-                assert!(self.is_named(&cluster.members[id]), "flags ask for each vote");
+                assert!(seen.named.includes(&cluster.members[id]), "flags ask for each vote");
             }
             Step::MoveLeader(id) => {
-                assert!(*id != me && self.is_healthy(*id), "a successor is healthy")
+                assert!(*id != me.id && self.is_healthy(*id), "a successor is healthy")
             }
             Step::Remove(id, _) => {
                 let member = &cluster.members[id];
                 let is_wanted = declaration.includes(member) && !member.learner;
-                assert_ne!(*id, me, "a leader hands over before it leaves");
+                assert_ne!(*id, me.id, "a leader hands over before it leaves");
                 assert!(
                     is_lost(survey, *id, member)
-                        || !is_wanted && !self.autopilot.is_manual(cluster),
+                        || !is_wanted && seen.plain_member(cluster).is_none(),
                     "a declared voter keeps its data, and in a manual cluster every member does"
                 );
                 assert!(self.has_quorum_without(*id), "a removal leaves a healthy quorum");
             }
         }
+        step
     }
 
     /// Gives the place of a silent URL to a host whose own flags ask for that: to a member after `member update`, or
     /// to an empty host that replaces a dead one. The others may be unable to restart without losing the quorum.
     fn reassign_place(&self) -> Option<DesiredMembership> {
         let Decision { cluster, declaration, survey, .. } = *self;
-        let holder = |url| {
-            cluster.members.iter().find(|(_, it)| it.peer_urls.contains(url)).map(|(id, _)| *id)
-        };
+        let holder = |url| cluster.listed_at(url).map(|(id, _)| id);
         let has_left = |id: &NodeId| {
             locate(survey, *id).is_none_or(|(url, _)| !declaration.peers.contains(url))
         };
-        let mut applicants = survey
-            .reports
-            .iter()
-            .filter(|(url, it)| it.declared.contains(*url) && !declaration.peers.contains(*url));
+        let applies =
+            |url, it: &Report| it.declared.contains(url) && !declaration.peers.contains(url);
+        let mut applicants = survey.reports.iter().filter(|(url, it)| applies(*url, it));
         applicants.find_map(|(new, Report { declared, stage })| {
-            let mut dropped = declaration
-                .peers
-                .difference(declared)
-                .filter(|url| !survey.reports.contains_key(*url));
+            let unnamed = declaration.peers.difference(declared);
             let old = match stage {
                 MemberStage::Running(it) if holder(new) == Some(it.id) => {
                     // An empty process at its old URL has no claim to its place.
-                    let is_vacant = |url: &&String| {
-                        survey.reports.get(*url).and_then(Report::running).is_none()
-                    };
-                    let mut vacant = declaration.peers.difference(declared).filter(is_vacant);
+                    let mut vacant = unnamed.filter(|url| self.occupant(url).is_none());
                     vacant.find(|url| holder(url).is_none_or(|id| id == it.id))
                 }
                 MemberStage::Empty { has_served, .. }
                     if declared.len() == declaration.peers.len() =>
                 {
+                    let mut dropped = unnamed.filter(|url| !survey.reports.contains_key(*url));
                     let additions = || declared.difference(&declaration.peers);
                     // Each member that has left for a new URL still needs the place that it has vacated.
                     let renamed = additions().filter_map(holder).filter(has_left).count();
@@ -426,8 +327,8 @@ impl Decision<'_> {
 
     /// Removes a member that is in no healthy quorum, so the others keep theirs.
     fn remove_useless(&self) -> Option<Step> {
-        let others = self.cluster.members.iter().filter(|(id, _)| **id != self.me);
-        let serves = |id| self.is_healthy(id) || self.autopilot.sick.contains(&id);
+        let others = self.cluster.members.iter().filter(|(id, _)| **id != self.me.id);
+        let serves = |id| self.is_healthy(id) || self.seen.sick.contains(&id);
         let mut useless = others.filter(|(id, member)| member.learner || !serves(**id));
         useless.find_map(|(id, member)| {
             let (is_due, why) = match self.declaration.includes(member) {
@@ -441,9 +342,8 @@ impl Decision<'_> {
     /// Whether the cluster can do without a member that is neither desired nor healthy. Until others have all desired
     /// places, it may only be restarting: at a new URL, or because the change is being reverted.
     fn is_superseded(&self, id: NodeId, member: &Member) -> bool {
-        let occupant = |url| self.survey.reports.get(url).and_then(Report::running);
         let are_places_taken =
-            self.unlisted().all(|url| occupant(url).is_some_and(|it| self.is_healthy(it.id)));
+            self.unlisted().all(|url| self.occupant(url).is_some_and(|it| self.is_healthy(it.id)));
         is_lost(self.survey, id, member)
             || self.may_leave(id) && (member.learner || self.is_complete())
             || are_places_taken && (self.is_dead(id) || mutant!(LeavesBeforeSuccessor))
@@ -458,43 +358,44 @@ impl Decision<'_> {
 
     /// A member that this process has never heard may lack the autopilot, and be silent only for a moment.
     fn may_leave(&self, id: NodeId) -> bool {
-        self.autopilot.adoption.has_heard(id) || self.is_dead(id)
+        self.seen.has_autopilot.contains_key(&id) || self.is_dead(id)
     }
 
     fn is_dead(&self, id: NodeId) -> bool {
-        self.autopilot.silent_since.get(&id).is_some_and(|since| self.is_long_ago(*since))
+        self.seen.silent_since.get(&id).is_some_and(|since| self.is_long_ago(*since))
     }
 
     fn is_long_ago(&self, time: Instant) -> bool {
-        self.autopilot.is_over(self.now, time, SILENCE_PATIENCE)
+        self.now.since(time) >= self.patience
     }
 
     fn needs_new_id(&self, id: NodeId, member: &Member) -> bool {
-        let Some((_, since)) = self.autopilot.lost.get(&id) else { return false };
+        let Some((_, since)) = self.seen.lost.get(&id) else { return false };
         // After `member add`, the empty process is about to take that id, unless it runs an earlier release.
-        let is_added = self.autopilot.adoption.is_added(id);
+        let may_take_id = self.seen.is_added(id, member) && !self.is_long_ago(*since);
         // Members of earlier releases repair themselves under their old ids.
         let stage = self.survey.at(member).map(|report| &report.stage);
         let is_fetching = matches!(stage, Some(MemberStage::Empty { is_fetching: true, .. }));
         is_lost(self.survey, id, member)
-            && (!is_added || self.is_long_ago(*since))
+            && !may_take_id
             && (member.learner || !is_fetching && !mutant!(KeepsLostId))
     }
 
     /// A cluster takes one learner by default, and no write depends on a learner's copy.
     fn blocks_join(&self, member: &Member) -> bool {
-        let (url, progress) = &self.autopilot.learner;
+        let (url, progress) = &self.seen.learner;
         let is_stuck = member.peer_urls.contains(url) && self.is_long_ago(*progress);
         member.learner
-            && (is_stuck || !self.is_named(member))
+            && (is_stuck || !self.seen.named.includes(member))
             && self.add_learner(|_| true).is_some()
     }
 
     /// Takes one new member at a time from learner to voter, at the URLs that are `eligible`.
     fn grow(&self, eligible: impl Fn(&String) -> bool) -> Option<Step> {
         let is_ready = |id: &NodeId| {
-            let member = &self.cluster.members[id];
-            self.is_healthy(*id) && self.is_named(member) && member.peer_urls.iter().any(&eligible)
+            let mut urls = self.cluster.members[id].peer_urls.iter();
+            self.is_healthy(*id)
+                && urls.any(|url| self.seen.named.peers.contains(url) && eligible(url))
         };
         match self.learners().next() {
             Some(_) => self.learners().find(is_ready).map(Step::Promote),
@@ -502,36 +403,38 @@ impl Decision<'_> {
         }
     }
 
-    /// Whether any flags ask for a member. The desired membership may have it only because it was listed once.
-    fn is_named(&self, member: &Member) -> bool {
-        DesiredMembership::of_flags(self.cluster.id, self.survey).includes(member)
-    }
-
     fn add_learner(&self, eligible: impl Fn(&String) -> bool) -> Option<Step> {
         // After `member update`, the URL that looks free is the place of a member that has yet to restart.
         let mut undesired = self.cluster.voters().filter(|(_, it)| !self.declaration.includes(it));
-        if undesired
-            .any(|(id, _)| self.autopilot.silent_since.contains_key(&id) && !self.is_dead(id))
-        {
+        if undesired.any(|(id, _)| self.seen.silent_since.contains_key(&id) && !self.is_dead(id)) {
             return None;
         }
-        let named = DesiredMembership::of_flags(self.cluster.id, self.survey).peers;
-        let urls = self.unlisted().filter(|url| named.contains(*url) && eligible(url));
+        let urls = self.unlisted().filter(|url| self.seen.named.peers.contains(*url));
+        let urls = urls.filter(|url| eligible(url) && !self.stays_out(url));
         let hosts = urls.filter_map(|url| match self.survey.reports.get(url)?.stage {
-            MemberStage::Empty { id, .. } if !self.cluster.members.contains_key(&id) => {
-                Some((id, url))
-            }
+            MemberStage::Empty { id, .. } => Some((id, url)),
             _ => None,
         });
+        let hosts = hosts.filter(|(id, _)| !self.cluster.members.contains_key(id));
         // Hosts take turns, so that one which cannot join keeps no other out.
-        let (id, url) = hosts.min_by_key(|(_, url)| **url <= self.autopilot.learner.0)?;
+        let (id, url) = hosts.min_by_key(|(_, url)| **url <= self.seen.learner.0)?;
         Some(Step::AddLearner(id, url.clone()))
+    }
+
+    /// Whether an operator has lately removed a voter that ran at this URL. etcd's procedures switch its host off next,
+    /// which would leave a dead voter if it had rejoined. A host that was erased is meant to return.
+    fn stays_out(&self, url: &String) -> bool {
+        let stage = self.survey.reports.get(url).map(|it| &it.stage);
+        let mut removed =
+            self.seen.willing.iter().filter(|(id, _)| self.cluster.removed.contains(id));
+        removed.any(|(_, (at, seen))| at == url && !self.is_long_ago(*seen))
+            && !matches!(stage, Some(MemberStage::Empty { has_served: false, .. }))
     }
 
     /// Removes a voter that serves, once it has no clients.
     fn shrink(&self) -> Option<Step> {
         let (leaving, member) = self.next_to_leave()?;
-        if !self.declaration.includes(&self.cluster.members[&self.me]) {
+        if !self.declaration.includes(&self.cluster.members[&self.me.id]) {
             return self.staying().find(|id| self.is_healthy(*id)).map(Step::MoveLeader);
         }
         let has_clients =
@@ -547,7 +450,7 @@ impl Decision<'_> {
         let healthy = self.staying().filter(|id| self.is_healthy(*id)).count();
         let undeclared = self.cluster.voters().filter(|(_, it)| !self.declaration.includes(it));
         // The sick go first: a smaller cluster might need them for its quorum.
-        let leaving = undeclared.min_by_key(|(id, _)| !self.autopilot.sick.contains(id));
+        let leaving = undeclared.min_by_key(|(id, _)| !self.seen.sick.contains(id));
         let is_safe = self.is_complete() && healthy >= majority(self.staying().count());
         leaving.filter(|(id, _)| is_safe && self.may_leave(*id))
     }
@@ -560,8 +463,9 @@ impl Decision<'_> {
     fn wait(&self) -> Option<Wait> {
         let url = |member: &Member| member.peer_urls.join(",");
         let unwell = self.cluster.members.iter().find(|(id, _)| !self.is_healthy(**id));
-        if let Some((me, (id, _))) = self.survey.own().running().zip(unwell)
-            && let Some((url, _)) = locate(self.survey, *id).filter(|it| is_unconfirmed(me, *it))
+        if let Some((id, _)) = unwell
+            && let Some((url, _)) =
+                locate(self.survey, *id).filter(|it| is_unconfirmed(self.me, *it))
         {
             return Some(Wait::Update(*id, url.clone()));
         }
@@ -574,7 +478,8 @@ impl Decision<'_> {
             return moved.or_else(|| self.declaration.pending(self.cluster.id, self.survey));
         };
         Some(match report.map(|report| &report.stage) {
-            None if self.autopilot.unreached.contains(&url) => Wait::Unreached(url),
+            _ if self.stays_out(&url) => Wait::Removed(url),
+            None if self.seen.unreached.contains(&url) => Wait::Unreached(url),
             None if self.is_dropped(&url) => Wait::Departure(url),
             None => Wait::Silent([url].into()),
             Some(MemberStage::Running(it)) if it.cluster.id != self.cluster.id => {
@@ -587,26 +492,26 @@ impl Decision<'_> {
 
     /// The URL of a member that serves, but would not start there again.
     fn misplaced(&self) -> Option<&String> {
-        self.cluster.members.iter().find_map(|(id, member)| {
-            locate(self.survey, *id)
-                .map(|(url, _)| url)
-                .filter(|url| !member.peer_urls.contains(url))
-        })
+        let mut found = self.cluster.members.keys().filter_map(|id| locate(self.survey, *id));
+        found.find(|(url, it)| self.me.lists_at(it.id, url) == Some(false)).map(|(url, _)| url)
     }
 
     /// Whether the leader's flags ask for a smaller cluster without the member at these URLs.
     fn is_dropped(&self, urls: &str) -> bool {
         let declared = &self.survey.own().declared;
-        let is_listed = |url| self.cluster.members.values().any(|it| it.peer_urls.contains(url));
         let is_growing = self.survey.reports.values().any(|it| it.declared.len() > declared.len());
         !is_growing
-            && !self.autopilot.is_manual(self.cluster)
-            && declared.iter().all(is_listed)
+            && self.seen.plain_member(self.cluster).is_none()
+            && declared.iter().all(|url| self.cluster.listed_at(url).is_some())
             && !urls.split(',').any(|url| declared.contains(url))
     }
 
+    fn occupant(&self, url: &str) -> Option<&Running> {
+        self.survey.reports.get(url)?.running()
+    }
+
     fn is_healthy(&self, id: NodeId) -> bool {
-        self.autopilot.health.healthy.contains(&id)
+        self.seen.health.healthy.contains(&id)
     }
 
     /// Whether most of the other voters are healthy.
@@ -621,7 +526,6 @@ impl Decision<'_> {
 
     /// The declared URLs that no member has.
     fn unlisted(&self) -> impl Iterator<Item = &String> {
-        let is_listed = |url| self.cluster.members.values().any(|it| it.peer_urls.contains(url));
-        self.declaration.peers.iter().filter(move |url| !is_listed(url))
+        self.declaration.peers.iter().filter(|url| self.cluster.listed_at(url).is_none())
     }
 }

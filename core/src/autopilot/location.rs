@@ -8,9 +8,8 @@
 use super::{
     ClaimStage, DesiredMembership, MemberStage, Peers, Report, Running, Signs, Survey, Wait,
 };
-use crate::startup::has_served;
 use crate::types::{Index, NodeId};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -85,27 +84,24 @@ impl Relocation {
     /// The one that comes before any other step, if the member that has made the survey leads.
     #[must_use]
     pub fn next(survey: &Survey, desired: Option<&DesiredMembership>) -> Option<Relocation> {
-        let members = &survey.own().running().filter(|me| me.leader == me.id)?.cluster.members;
-        let moved = members.iter().filter_map(|(id, member)| {
+        let cluster = &survey.own().running().filter(|me| me.leader == me.id)?.cluster;
+        let moved = cluster.members.iter().filter_map(|(id, member)| {
             let (url, found) = locate(survey, *id)?;
             // After `member update` a member serves at its old URL until it restarts.
             let is_updated =
                 desired.is_some_and(|it| it.peers.contains(url) && !it.includes(member));
-            (found.leader != NodeId::NONE && !member.peer_urls.contains(url) && !is_updated)
+            (found.is_led() && !member.peer_urls.contains(url) && !is_updated)
                 .then(|| (*id, member, url.clone()))
         });
         // Of members that have exchanged URLs, one must first make room for the others.
         let is_vacated = |url: &String| moved.clone().any(|(_, it, _)| it.peer_urls.contains(url));
         let swapped = moved.clone().filter(|(_, _, url)| is_vacated(url));
         let parked = swapped.filter_map(|(id, member, url)| Some((id, member, respelled(&url)?)));
-        let is_free = |url: &String| members.values().all(|it| !it.peer_urls.contains(url));
-        let (id, member, url) = moved.clone().chain(parked).find(|(_, _, url)| is_free(url))?;
+        let mut changes = moved.clone().chain(parked);
+        let (id, member, url) = changes.find(|(_, _, url)| cluster.listed_at(url).is_none())?;
         let desired = desired.filter(|it| it.includes(member) && !it.peers.contains(&url));
-        Some(Relocation {
-            id,
-            desired: desired.map(|it| it.replacing(&member.peer_urls, &url)),
-            url,
-        })
+        let desired = desired.map(|it| it.replacing(&member.peer_urls, &url));
+        Some(Relocation { id, url, desired })
     }
 }
 
@@ -120,12 +116,10 @@ fn respelled(url: &str) -> Option<String> {
 #[derive(Clone, Debug, Default)]
 pub struct Routes {
     declared: Peers,
-    /// Where members have last answered, or are about to start.
+    /// Where members have last answered.
     found: BTreeMap<NodeId, String>,
     /// The same for those that have answered the last survey with the autopilot.
     present: BTreeMap<NodeId, String>,
-    /// The cluster of the last survey, and its members.
-    listed: Option<(u64, BTreeSet<NodeId>)>,
 }
 
 impl Routes {
@@ -134,19 +128,6 @@ impl Routes {
         self.declared.clone_from(&survey.own().declared);
         let informed = survey.best_informed();
         self.found.retain(|id, _| informed.is_some_and(|it| it.cluster.members.contains_key(id)));
-        // After `member add`, a plain member cannot tell who it is until raft has reached it. It may have published its
-        // client URLs by then.
-        let members = informed
-            .filter(|_| is_at_listed_url(survey))
-            .into_iter()
-            .flat_map(|it| &it.cluster.members);
-        let listed =
-            informed.map(|it| (it.cluster.id, it.cluster.members.keys().copied().collect()));
-        let before = core::mem::replace(&mut self.listed, listed)
-            .filter(|(cluster, _)| informed.is_some_and(|it| it.cluster.id == *cluster));
-        let is_new = |id| before.as_ref().is_some_and(|(_, members)| !members.contains(id));
-        let added = members.filter(|(id, it)| !has_served(it) || is_new(*id));
-        self.found.extend(added.filter_map(|(id, it)| Some((*id, it.peer_urls.first()?.clone()))));
         let place = |(url, report): (&String, &Report)| match &report.stage {
             // A copy of an empty directory has its id too, and may not know yet that the cluster lists that elsewhere.
             MemberStage::Empty { id, .. } => {

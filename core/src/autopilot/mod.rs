@@ -9,7 +9,7 @@
 //! 1. Whoever has lost its files is a new member (`admission`).
 //! 2. Silence proves nothing, and neither does one message (`claims`, `signs`, `standing`).
 //! 3. A copy becomes a cluster only by an operator's command, and with a new cluster id (`deployment`, `location`).
-//! 4. In doubt, a member waits and names the way out (`adoption`, `fence`, `split`, `wait`).
+//! 4. In doubt, a member waits and names the way out (`observations`, `fence`, `split`, `wait`).
 //!
 //! An empty directory draws a member id and keeps it durably until it has a state. So a cluster that lists this
 //! id has never had a vote or an acknowledgement of that member, and one that lists another id at the same URL
@@ -19,7 +19,6 @@
 //! cluster from being bootstrapped.
 
 mod admission;
-mod adoption;
 mod bootstrap;
 mod claims;
 mod compat;
@@ -29,6 +28,7 @@ mod fence;
 mod health;
 mod leader;
 mod location;
+mod observations;
 mod quarantine;
 mod report;
 mod settings;

@@ -81,15 +81,8 @@ impl CopyLabel {
     /// Its text, which has a checksum since it can get the copy deleted.
     #[must_use]
     pub fn encode(&self) -> String {
-        let CopyLabel {
-            reason,
-            cluster,
-            last: (Term(term), Index(index)),
-            successor,
-            reached,
-            is_reported,
-            rejoined,
-        } = self;
+        let CopyLabel { reason, cluster, last, successor, reached, is_reported, rejoined } = self;
+        let (Term(term), Index(index)) = last;
         let rejoined = rejoined.map(|NodeId(id)| format!("rejoined {id:x}\n")).unwrap_or_default();
         let text = format!(
             "reason {}\ncluster {cluster:x}\nterm {term}\nindex {index}\nsuccessor {successor:x}\n\
@@ -152,11 +145,8 @@ impl CopyLabel {
     /// the owner may have served a restored cluster from another volume, and a restore begins the indexes anew.
     #[must_use]
     pub fn after_repair(self, owner: LogOwner, id: NodeId, index: Index) -> Option<CopyLabel> {
-        (index >= owner.commit).then_some(CopyLabel {
-            cluster: owner.cluster,
-            rejoined: Some(id),
-            ..self
-        })
+        let label = CopyLabel { cluster: owner.cluster, rejoined: Some(id), ..self };
+        (index >= owner.commit).then_some(label)
     }
 
     /// Whether a member deletes the copy when writes need its room: the state that it has applied has all writes of it.

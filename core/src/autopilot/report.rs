@@ -1,6 +1,6 @@
 //! What members tell each other about themselves.
 
-use super::Peers;
+use super::{Peers, majority};
 use crate::members::{Cluster, Member};
 use crate::types::{Index, NodeId, Term};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -76,6 +76,16 @@ impl Report {
         }
     }
 
+    /// The id under which its sender runs, or will join; [`NodeId::NONE`] if it has neither.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn member(&self) -> NodeId {
+        match self.stage {
+            MemberStage::Running(Running { id, .. }) | MemberStage::Empty { id, .. } => id,
+            MemberStage::Damaged | MemberStage::Recovering => NodeId::NONE,
+        }
+    }
+
     /// Whether its sender has the autopilot.
     pub(crate) fn has_autopilot(&self) -> bool {
         !self.declared.is_empty()
@@ -84,7 +94,7 @@ impl Report {
     /// Whether it runs, and its cluster may have a leader: one without the autopilot does not tell.
     #[must_use]
     pub fn may_be_led(&self) -> bool {
-        self.running().is_some_and(|it| it.leader != NodeId::NONE || !self.has_autopilot())
+        self.running().is_some_and(|it| it.is_led() || !self.has_autopilot())
     }
 
     /// Whether it has a state, but has not started on it. Until then it reports no commit index.
@@ -93,7 +103,33 @@ impl Report {
     }
 }
 
+impl Cluster {
+    /// The member that has this peer URL.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn listed_at(&self, url: &String) -> Option<(NodeId, &Member)> {
+        self.members.iter().find(|(_, it)| it.peer_urls.contains(url)).map(|(id, it)| (*id, it))
+    }
+
+    /// Whether something holds for a majority of the voters.
+    pub(crate) fn is_quorum(&self, holds: impl Fn(NodeId) -> bool) -> bool {
+        self.voters().filter(|(id, _)| holds(*id)).count() >= majority(self.voters().count())
+    }
+}
+
 impl Running {
+    /// Whether it knows a leader.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_led(&self) -> bool {
+        self.leader != NodeId::NONE
+    }
+
+    /// Whether its cluster has several voters.
+    pub(super) fn has_peers(&self) -> bool {
+        self.cluster.voters().count() > 1
+    }
+
     /// Whether its list has a member at this URL; `None` if it lacks that member.
     pub(super) fn lists_at(&self, id: NodeId, url: &String) -> Option<bool> {
         self.cluster.members.get(&id).map(|member| member.peer_urls.contains(url))
@@ -123,19 +159,16 @@ impl Survey {
         member.peer_urls.iter().find_map(|url| self.reports.get(url))
     }
 
-    /// Whether the member at a URL says that it leads. One without the autopilot does if it is `presumed` to.
-    pub(super) fn leads(&self, url: &str, presumed: NodeId) -> bool {
-        let report = &self.reports[url];
-        let leader = |it: &Running| if report.has_autopilot() { it.leader } else { presumed };
-        report.running().is_some_and(|it| it.id == leader(it))
+    /// The members that may lead: those that say so, and those without the autopilot, which do not tell.
+    pub(super) fn leaders(&self) -> impl Iterator<Item = (&String, &Running)> {
+        self.running().filter(|(url, it)| it.id == it.leader || !self.reports[*url].has_autopilot())
     }
 
     /// A voter forgets a silent leader when it campaigns. A learner never does, so its leader counts only if
     /// that answers.
     #[doc(hidden)]
     pub fn forget_silent_leaders(&mut self) {
-        let leaders = self.running().filter(|(url, it)| self.leads(url, it.id));
-        let leaders: BTreeSet<_> = leaders.map(|(_, it)| (it.cluster.id, it.id)).collect();
+        let leaders: BTreeSet<_> = self.leaders().map(|(_, it)| (it.cluster.id, it.id)).collect();
         for report in self.reports.values_mut() {
             if let MemberStage::Running(it) = &mut report.stage
                 && it.cluster.voters().all(|(id, _)| id != it.id)
@@ -176,6 +209,6 @@ impl Survey {
         let own = self.own().running().map(|own| own.cluster.id);
         let members = self.running().map(|(_, running)| running);
         let members = members.filter(|it| own.is_none_or(|own| own == it.cluster.id));
-        members.max_by_key(|it| (it.leader != NodeId::NONE, it.applied))
+        members.max_by_key(|it| (it.is_led(), it.applied))
     }
 }

@@ -1,7 +1,7 @@
 //! New hosts, recoveries and old volumes can make a second cluster, or a second history of the same one. Raft cannot
 //! see that, so members look for it in their surveys. The side that yields keeps its files.
 
-use super::{Descent, MemberStage, Running, Survey, majority};
+use super::{Descent, MemberStage, Running, Survey};
 use crate::startup::has_served;
 use crate::types::NodeId;
 use alloc::string::String;
@@ -10,9 +10,9 @@ use alloc::string::String;
 #[must_use]
 pub fn must_yield(survey: &Survey) -> Option<&String> {
     let own = survey.own().running()?;
-    let leads_alone = own.leader == own.id && own.cluster.voters().count() == 1;
+    let leads_alone = own.leader == own.id && !own.has_peers();
     let newer = knows_later_voter(survey, own).filter(|_| leads_alone && own.applied >= own.commit);
-    let serves = |(_, it): &(_, &Running)| it.leader != NodeId::NONE && outranks(survey, it, own);
+    let serves = |(_, it): &(_, &Running)| it.is_led() && outranks(survey, it, own);
     newer.or_else(|| rivals(survey, own).find(serves).map(|(url, _)| url))
 }
 
@@ -21,8 +21,7 @@ pub fn must_yield(survey: &Survey) -> Option<&String> {
 pub fn rival_to_report(survey: &Survey) -> Option<&String> {
     let own = survey.own().running()?;
     // If neither has a leader, the lost quorum matters more.
-    let is_either_led = |it: &Running| [own.leader, it.leader] != [NodeId::NONE; 2];
-    rivals(survey, own).find(|(_, it)| is_either_led(it)).map(|(url, _)| url)
+    rivals(survey, own).find(|(_, it)| own.is_led() || it.is_led()).map(|(url, _)| url)
 }
 
 /// The peer beside whose cluster a member that starts must not serve. That of the `last` survey stays one while its
@@ -33,13 +32,13 @@ pub(crate) fn rival_at_start(
     last: Option<String>,
 ) -> Option<String> {
     let own = survey.own().running()?;
-    let lists =
-        |it: &Running, url| it.cluster.members.values().any(|it| it.peer_urls.contains(url));
     let rival = rivals(survey, own).find(|(url, it)| {
+        let has_quorum = it.cluster.is_quorum(|id| survey.fellows(it).any(|(_, it)| it.id == id));
         // A sole voter needs nobody to serve, so a claim to its place is enough to stop it.
-        let is_stopped = it.leader == NodeId::NONE && quorum(it) == 1 && lists(own, *url);
-        let can_serve = has_quorum(survey, it) && !is_stopped;
-        is_sole_voter && lists(it, &survey.me) || can_serve && outranks(survey, it, own)
+        let is_stopped = !it.has_peers() && own.cluster.listed_at(url).is_some();
+        let can_serve = it.is_led() || has_quorum && !is_stopped;
+        is_sole_voter && it.cluster.listed_at(&survey.me).is_some()
+            || can_serve && outranks(survey, it, own)
     });
     let remains = |url: &String| match survey.reports.get(url).map(|it| &it.stage) {
         Some(MemberStage::Running(it)) => {
@@ -90,7 +89,7 @@ impl Precedence {
                 .any(|by| descends(member, other, by)),
             is_source: descends(other, member, Descent::AutomaticRestore),
             has_data: survey.fellows(member).any(|(_, it)| it.revision != 1),
-            has_peers: quorum(member) > 1,
+            has_peers: member.has_peers(),
         }
     }
 }
@@ -112,17 +111,6 @@ pub(super) fn descends(new: &Running, old: &Running, by: Descent) -> bool {
         .any(|id| new.cluster.removed.contains(&by.mark(id)))
 }
 
-/// Whether a member's cluster has a leader, or enough of its voters answer to elect one.
-fn has_quorum(survey: &Survey, member: &Running) -> bool {
-    let answers = |id| survey.fellows(member).any(|(_, it)| it.id == id);
-    member.leader != NodeId::NONE
-        || member.cluster.voters().filter(|(id, _)| answers(*id)).count() >= quorum(member)
-}
-
-fn quorum(member: &Running) -> usize {
-    majority(member.cluster.voters().count())
-}
-
 /// The members of other clusters that share a history or hosts with this member's. A predecessor is left to its
 /// [`Standing`](super::Standing), unless it serves beside a successor that an earlier release may have restored.
 fn rivals<'a>(
@@ -133,7 +121,7 @@ fn rivals<'a>(
         |new: &Running, old: &Running| new.cluster.removed.contains(&NodeId(old.cluster.id));
     survey.running().filter(|(_, it)| it.cluster.id != own.cluster.id).filter(move |(_, it)| {
         let [ours, theirs] = [Precedence::of(survey, own, it), Precedence::of(survey, it, own)];
-        let is_settled = replaces(own, it) && (ours.is_ordered || it.leader == NodeId::NONE);
+        let is_settled = replaces(own, it) && (ours.is_ordered || !it.is_led());
         let is_related = [ours, theirs].iter().any(|it| it.is_ordered || it.is_source);
         !is_settled && (is_related || names_hosts(survey, own, it) || names_hosts(survey, it, own))
     })

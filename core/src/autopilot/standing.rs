@@ -6,7 +6,7 @@
 //! members of its backup as removed. Whether the member may run meanwhile is also up to its [`Fence`](super::Fence).
 
 use super::split::descends;
-use super::{Descent, MemberStage, Report, Running, Survey, Wait, majority, wait_for_leader};
+use super::{Descent, MemberStage, Report, Running, Survey, Wait, wait_for_leader};
 use crate::types::NodeId;
 use alloc::string::String;
 
@@ -39,9 +39,11 @@ impl<'a> Standing<'a> {
             return Standing::Copied(peer);
         }
         let counts_on_me = |(_, it): (_, &Running)| {
-            it.cluster.id == own.cluster.id && it.cluster.members.contains_key(&own.id)
+            (it.id == it.leader || it.id == own.leader)
+                && it.cluster.id == own.cluster.id
+                && it.cluster.members.contains_key(&own.id)
         };
-        if survey.running().filter(|(url, _)| survey.leads(url, own.leader)).any(counts_on_me) {
+        if survey.leaders().any(counts_on_me) {
             return Standing::Confirmed;
         }
         let Some(witness) = survey.knows_removed(own.id) else { return Standing::Undisputed };
@@ -55,7 +57,7 @@ impl<'a> Standing<'a> {
         // must have answered, and only its flags tell who they are.
         let is_proven = |report: &Report| {
             let have_answered = report.declared.iter().all(|url| survey.reports.contains_key(url));
-            leader.cluster.voters().count() > 1 || report.has_autopilot() && have_answered
+            leader.has_peers() || report.has_autopilot() && have_answered
         };
         // Up to version 0.3.0 a restore also removed its source, and left no mark that tells it from a recovery.
         let is_marked = |(_, it)| Descent::ALL.into_iter().any(|by| descends(it, own, by));
@@ -103,8 +105,9 @@ impl RecoveryWatch {
                 if self.recovering.as_ref() == Some(url) =>
             {
                 match survey.reports[url].running() {
-                    Some(it) if it.cluster.id == own.cluster.id => Standing::Disputed(url),
-                    Some(it) if it.cluster.voters().count() > 1 => Standing::Disputed(url),
+                    Some(it) if it.cluster.id == own.cluster.id || it.has_peers() => {
+                        Standing::Disputed(url)
+                    }
                     Some(it) if it.leader == it.id => Standing::Replaced(url),
                     // It is about to elect itself.
                     _ => Standing::Undisputed,
@@ -123,13 +126,10 @@ pub(crate) fn upholds_contradiction(survey: &Survey, accuser: NodeId) -> Option<
     let others = || survey.fellows(own).filter(|(_, it)| it.id != own.id);
     // A sole voter has taken itself for the leader.
     let is_accuser = |it: &Running| [it.id, own.id].contains(&accuser);
-    let leaders = others().filter(|(url, it)| survey.leads(url, it.id));
-    let knows_no_more =
-        |it: &Running| it.id == accuser && it.leader == NodeId::NONE && it.last <= own.last;
-    leaders
-        .map(|(_, it)| is_accuser(it))
-        .max()
-        .or(others().any(|(_, it)| knows_no_more(it)).then_some(false))
+    let leaders = survey.leaders().filter(|leader| others().any(|it| it.0 == leader.0));
+    let knows_no_more = |it: &Running| it.id == accuser && !it.is_led() && it.last <= own.last;
+    let is_upheld = leaders.map(|(_, it)| is_accuser(it)).max();
+    is_upheld.or(others().any(|(_, it)| knows_no_more(it)).then_some(false))
 }
 
 /// Whether a live quorum can give a state to the member that has made the survey.
@@ -140,15 +140,11 @@ pub(crate) fn has_replacement(survey: &Survey) -> bool {
 /// A leader that answers, and is followed by a majority of voters that answer and agree. A member without the
 /// autopilot does not tell its leader, so it passes for either.
 fn live_quorum(survey: &Survey, agrees: impl Fn(&Running) -> bool) -> Option<(&String, &Running)> {
-    survey.running().filter(|(url, it)| survey.leads(url, it.id)).find(|(_, leader)| {
-        let follows = |id: NodeId| {
-            survey.running().any(|(url, it)| {
-                (it.cluster.id, it.id) == (leader.cluster.id, id)
-                    && (it.leader == leader.id || !survey.reports[url].has_autopilot())
-                    && agrees(it)
-            })
-        };
-        let voters = || leader.cluster.voters();
-        voters().filter(|(id, _)| follows(*id)).count() >= majority(voters().count())
+    survey.leaders().find(|(_, leader)| {
+        let follows =
+            |url, it: &Running| it.leader == leader.id || !survey.reports[url].has_autopilot();
+        leader.cluster.is_quorum(|id| {
+            survey.fellows(leader).any(|(url, it)| it.id == id && follows(url, it) && agrees(it))
+        })
     })
 }

@@ -3,7 +3,8 @@
 //! `leader`, `voter`, `learner` and `gone` (a voter that is silent) are listed, with the number of their place
 //! for an id. `lost` is a listed voter whose place has drawn a new id, `empty` an unlisted place, and `silent` an
 //! unlisted one that does not answer. More follows after a `+`; `=5` is the size that the place declares, and
-//! `=0` means that it runs without the autopilot. A `new` member runs under the id that it has drawn.
+//! `=0` means that it runs without the autopilot. A `new` member runs under the id that it has drawn. The former
+//! member of a `dismissed` place was removed.
 
 mod adoption;
 mod advice;
@@ -53,7 +54,9 @@ fn survey(places: &str, me: u64, size: u64) -> Survey {
     let listed = places.iter().filter(|(_, words)| is_listed(words));
     let members = listed.map(|(place, words)| member(*place, words)).collect();
     let removed = places.iter().filter(|(_, words)| has(words, "removed"));
-    let removed = removed.map(|(place, _)| NodeId(DRAWN + place)).collect();
+    let dismissed = places.iter().filter(|(_, words)| has(words, "dismissed"));
+    let removed = removed.map(|(place, _)| NodeId(DRAWN + place));
+    let removed = removed.chain(dismissed.map(|(place, _)| NodeId(*place))).collect();
     let cluster = Cluster { id: CLUSTER, members, removed, ..Cluster::default() };
     let leader = places.iter().find(|(_, words)| has(words, "leader"));
     let report = |&(place, words): &(u64, &str)| {

@@ -69,6 +69,8 @@ pub enum Wait {
     Adoption(String, Box<Step>),
     /// This voter has called the member removed, and no longer answers.
     Fenced(String),
+    /// An operator has removed the voter that ran here, and may be about to switch its host off.
+    Removed(String),
     /// A member does not declare what another one does.
     #[deprecated(note = "members wait for `Rollout` or `Silent`")]
     Agreement {
@@ -120,9 +122,9 @@ impl fmt::Display for Wait {
                  add it to --autopilot-peers, or stop this member",
             ),
             Wait::Admission => f.write_str(
-                "the leader to add this member: replacing a dead one takes 60 election timeouts, so restart no \
-                 other member meanwhile; if all are healthy, give them the same --autopilot-peers; under a leader \
-                 without the autopilot, run `etcdctl member add`",
+                "the leader to add this member: that takes 60 election timeouts after its removal, or in place of a dead \
+                 one, so restart no other member meanwhile; if all are healthy, give them the same --autopilot-peers; \
+                 under a leader without the autopilot, run `etcdctl member add`",
             ),
             Wait::Rollout([(one, size), (other, other_size)]) if size == other_size => write!(
                 f,
@@ -237,6 +239,12 @@ impl fmt::Display for Wait {
                 f,
                 "{url}, which has said that this member was removed: start it; only if its data is lost or unwanted, \
                  run `etcdctl autopilot recover`, at another survivor if there is one"
+            ),
+            Wait::Removed(url) => write!(
+                f,
+                "an operator, who has removed the member at {url}: stop that host, and leave it out of \
+                 --autopilot-peers; otherwise it counts as a new host after 60 election timeouts, or once you restart it \
+                 without its data directory"
             ),
             Wait::Agreement { size, url } => write!(f, "{url} to be configured with the same {size} members"),
             Wait::SameId(url) => write!(f, "{url}, whose directory is a copy of another one"),

@@ -1,4 +1,4 @@
-//! What the autopilot does while a member lacks it.
+//! What the autopilot does while a member lacks it, and after etcd's commands.
 
 use super::*;
 
@@ -67,6 +67,44 @@ fn a_member_from_member_add_has_time_to_start() {
         let later = fourth.split(", ").map(|it| format!(", leader voter voter {it}+unstarted"));
         let decided = after(&format!("leader voter voter{}", String::from_iter(later)), size);
         assert!(decided.starts_with(expected), "{fourth}, for {size}: {decided}");
+    }
+}
+
+#[test]
+fn a_member_from_member_add_is_known_after_a_restart() {
+    let decided = after("leader gone+learner+unstarted, leader gone+learner+unstarted", 1);
+    assert!(decided.starts_with("waiting for m2 to answer"), "{decided}");
+}
+
+#[test]
+fn the_host_of_a_voter_that_an_operator_has_removed_stays_out_for_a_while() {
+    let out = "waiting for an operator, who has removed the member at m3";
+    for (before, then, seconds, expected) in [
+        ("voter", "empty+served", 59, out),
+        ("voter+behind", "empty+served", 59, out),
+        ("voter", "silent", 59, out),
+        ("voter", "empty+served", 60, "add 103 at m3"),
+        ("voter", "silent", 60, "waiting for m3 to answer"),
+        // It was erased, or added again.
+        ("voter", "empty", 1, "add 103 at m3"),
+        ("voter", "learner+new", 1, "promote 103"),
+        // It did not run when it was removed.
+        ("voter, gone", "empty+served", 1, "add 103 at m3"),
+        ("voter, lost+served", "empty+served", 1, "add 103 at m3"),
+        // The autopilot removes these by itself.
+        ("voter+drained=2", "empty+served", 1, "add 103 at m3"),
+        ("learner", "empty+served", 1, "add 103 at m3"),
+    ] {
+        let mut autopilot = Autopilot::new(Duration::from_secs(1));
+        for third in before.split(", ") {
+            autopilot.observe(Instant(0), &survey(&format!("leader voter {third}"), 1, 3));
+        }
+        let now = Instant(0).after(Duration::from_secs(seconds));
+        let survey = survey(&format!("leader voter {then}+dismissed"), 1, 3);
+        autopilot.observe(now, &survey);
+        let desired = DesiredMembership { peers: peers(3), ..DesiredMembership::default() };
+        let decided = in_words(autopilot.lead(now, &survey, Some(&desired)).expect("it leads"));
+        assert!(decided.starts_with(expected), "{before}, {then} after {seconds} s: {decided}");
     }
 }
 

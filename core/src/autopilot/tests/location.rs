@@ -276,17 +276,6 @@ fn raft_dials_only_urls_that_are_declared_or_have_answered() {
 }
 
 #[test]
-fn raft_dials_an_added_member_unless_the_list_may_be_a_clones() {
-    for (places, is_dialled) in
-        [("leader gone+unstarted", true), ("voter+moved gone+unstarted", false)]
-    {
-        let mut routes = Routes::default();
-        routes.observe(&after_move(places, 1, 1));
-        assert_eq!(routes.urls(NodeId(2), &[url(2)]) == [url(2)], is_dialled, "{places}");
-    }
-}
-
-#[test]
 fn a_moved_member_that_has_missed_a_write_completes_a_quorum() {
     let mut survey = after_move("voter+moved+starting gone voter", 3, 3);
     running_at(&mut survey, 3).applied = Index(53);

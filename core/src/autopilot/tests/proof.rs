@@ -137,7 +137,9 @@ fn a_copy_is_redundant_when_a_quorum_of_the_desired_size_has_all_of_it() {
         ("leader voter empty", recovered, true),
     ]) {
         let survey = survey(places, 1, 3);
-        let found = label.is_redundant(&survey, &Health::of(&survey, Index(0)), 3);
+        let mut autopilot = Autopilot::new(Duration::ZERO);
+        autopilot.observe(Instant(0), &survey);
+        let found = label.is_redundant(&survey, autopilot.health(), 3);
         assert_eq!(found, is_redundant, "{places}: {label:?}");
         assert_eq!(CopyLabel::decode(&label.encode()), Some(label));
         assert_eq!(CopyLabel::decode(&label.encode().replace("index 50", "index 40")), None);

@@ -15,17 +15,13 @@ use tonic::{Request, Status};
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Tells the shards when to serve. They accept no connection before, so no route can miss the check.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(in crate::member) struct ClientGate {
     opened: Stop,
     closed: Stop,
 }
 
 impl ClientGate {
-    pub(super) fn new() -> ClientGate {
-        ClientGate { opened: Stop::new(), closed: Stop::new() }
-    }
-
     pub(in crate::member) async fn opened(&self) {
         self.opened.triggered().await;
     }
@@ -56,7 +52,7 @@ impl Pilot {
         let (exchange, opened) = (self.exchange(), self.gate.opened.clone());
         let own = services.view().cluster;
         let cluster = self.informed_cluster().filter(|_| own.members.is_empty()).unwrap_or(&own);
-        if !self.surveyor.settings.requires_auth(exchange.settings.get(), cluster) {
+        if !self.surveyor.settings().requires_auth(exchange.settings.get(), cluster) {
             opened.trigger();
             return self.gate.clone();
         }

@@ -3,19 +3,19 @@
 use super::PeerHost;
 use super::process_mark::{ProcessMark, claim};
 use super::quarantine::Copies;
-use super::report::{ContestJson, REPORT_PATH, Remarks, ReportJson};
-use super::survey::ask;
+use super::report::{ContestJson, DeploymentJson, REPORT_PATH, Remarks, ReportJson, SettingsJson};
+use super::running::Verdict;
 use crate::Handle;
 use crate::api::{RequestBody, page_response};
 use crate::member::config::AutopilotConfig;
 use crate::member::links::SharedRoutes;
 use crate::member::service::BoxedService;
-use crate::peer::headers::{self, PeerIdentity};
+use crate::peer::headers;
 use crate::telemetry::health;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use keel_core::autopilot::{
-    ClaimStage, Claims, Contest, Deployment, Fence, MemberSettings, MemberStage, Peers, Report,
+    Claim, ClaimStage, Claims, Contest, Deployment, MemberSettings, MemberStage, Peers, Report,
     Running,
 };
 use keel_core::members::Cluster;
@@ -50,9 +50,9 @@ pub(in crate::member) struct Exchange {
     pub(super) timeout: Duration,
     /// The time within which every member that knows of this one asks it.
     pub(super) round: Duration,
-    declared: RefCell<Peers>,
+    pub(super) declared: RefCell<Peers>,
     source: RefCell<ReportSource>,
-    activity: RefCell<String>,
+    pub(super) activity: RefCell<String>,
     callers: RefCell<BTreeMap<String, CallingPeer>>,
     pub(super) claims: RefCell<Claims>,
     pub(super) mark: Cell<ProcessMark>,
@@ -70,12 +70,7 @@ pub(in crate::member) struct Exchange {
     pub(super) must_recover: Cell<bool>,
     /// Whether an operator has confirmed its new peer URL since the last survey.
     pub(super) is_move_confirmed: Cell<bool>,
-    /// Whether the running member has had proof that its cluster has a successor.
-    pub(super) is_replaced: Cell<bool>,
-    /// Whether it stops serving for another cluster.
-    pub(super) has_yielded: Cell<bool>,
-    /// The fence for which it stops serving.
-    pub(super) fence: Cell<Option<Fence>>,
+    pub(super) verdict: Cell<Option<Verdict>>,
 }
 
 /// Where this member's report comes from.
@@ -84,7 +79,8 @@ pub(super) enum ReportSource {
     Running(Handle),
 }
 
-struct CallingPeer {
+#[derive(Default)]
+pub(super) struct CallingPeer {
     called: Instant,
     /// Until when the address of a call is being checked.
     checking_until: Instant,
@@ -93,7 +89,7 @@ struct CallingPeer {
     /// Such a one is not asked, or two deployments that have met would call each other back for ever.
     is_stranger: bool,
     /// Whether its last call named a cluster.
-    has_cluster: bool,
+    pub(super) has_cluster: bool,
     /// How often it has called since it first failed to answer; `None` while it answers.
     calls_while_silent: Option<u32>,
 }
@@ -129,34 +125,31 @@ impl Exchange {
             best_survivor: RefCell::default(),
             must_recover: Cell::new(false),
             is_move_confirmed: Cell::new(false),
-            is_replaced: Cell::new(false),
-            has_yielded: Cell::new(false),
-            fence: Cell::new(None),
+            verdict: Cell::new(None),
         }
-    }
-
-    pub(super) fn declare(&self, peers: Peers) {
-        self.declared.replace(peers);
     }
 
     pub(super) fn report_from(&self, source: ReportSource) {
         self.source.replace(source);
     }
 
-    pub(super) fn activity(&self) -> String {
-        self.activity.borrow().clone()
-    }
-
-    /// Returns whether it is another one.
-    pub(super) fn set_activity(&self, activity: &str) -> bool {
-        self.activity.replace(activity.to_owned()) != activity
-    }
-
-    /// The name of the cause for which this member cannot help to commit.
-    pub(super) fn sickness(&self) -> Option<String> {
-        let ReportSource::Running(handle) = &*self.source.borrow() else { return None };
-        let cause = health::failure(handle.health()).filter(|cause| !cause.counts_for_quorum());
-        cause.map(|cause| cause.name().to_owned())
+    /// What this member says besides its report.
+    pub(super) fn remarks(&self) -> Remarks {
+        let failure = match &*self.source.borrow() {
+            ReportSource::Starting(_) => None,
+            ReportSource::Running(handle) => health::failure(handle.health()),
+        };
+        let (name, is_named) = (self.deployment.name().into(), self.deployment.is_named());
+        let MemberSettings { requests_auth, rollback } = self.settings.get();
+        Remarks {
+            activity: self.activity.borrow().clone(),
+            sickness: failure.filter(|it| !it.counts_for_quorum()).map(|it| it.name().into()),
+            settings: Some(SettingsJson { requests_auth, rollback }),
+            deployment: Some(DeploymentJson { name, is_named }),
+            quarantine: self.copies.statuses.borrow().clone(),
+            unreached: self.unreached(),
+            contest: None,
+        }
     }
 
     /// This member's report.
@@ -180,49 +173,31 @@ impl Exchange {
         Report { declared: self.declared.borrow().clone(), stage }
     }
 
-    /// The headers with which this member asks for reports.
-    pub(super) fn request_headers(&self) -> HeaderMap {
-        self.headers_naming(Some(self.url.clone()))
-    }
-
-    fn headers_naming(&self, url: Option<String>) -> HeaderMap {
-        let (cluster, member) = match self.report().stage {
-            MemberStage::Running(Running { id, cluster, .. }) => (cluster.id, id),
-            MemberStage::Empty { id, .. } => (0, id),
-            MemberStage::Damaged | MemberStage::Recovering => (0, NodeId::NONE),
-        };
-        let peer_urls = url.into_iter().collect();
-        let mut headers = PeerIdentity { cluster, member, peer_urls }.request_headers(NodeId::NONE);
-        self.mark.get().write(&mut headers);
-        headers
-    }
-
     pub(super) fn set_claim(&self, stage: ClaimStage) {
         self.mark.update(|mark| ProcessMark { stage, ..mark });
     }
 
-    /// The peer URLs of those that have asked lately. A member that nobody has declared yet is found so.
-    pub(super) fn callers(&self) -> Vec<String> {
+    /// The peer URLs of those that have asked lately, and are `wanted`. A member that nobody has declared is found so.
+    pub(super) fn callers(&self, wanted: impl Fn(&CallingPeer) -> bool) -> Peers {
         let (now, mut callers) = (self.host.time().now(), self.callers.borrow_mut());
         callers.retain(|_, caller| now.since(caller.called) < self.timeout * CALLER_TIMEOUTS);
-        callers.iter().filter(|(_, it)| !it.is_stranger).map(|(url, _)| url.clone()).collect()
+        let found = callers.iter().filter(|(_, it)| !it.is_stranger && wanted(it));
+        found.map(|(url, _)| url.clone()).collect()
     }
 
-    /// Those of them that are members of a cluster.
-    pub(super) fn callers_with_cluster(&self) -> Peers {
-        self.callers().into_iter().filter(|url| self.callers.borrow()[url].has_cluster).collect()
-    }
-
-    /// Those of these that keep calling, and do not answer. A member is deaf for a moment when it begins to run.
+    /// The members of clusters that keep calling, and do not answer. A member is deaf for a moment when it begins to run.
     pub(super) fn unreached(&self) -> Peers {
-        let (now, callers) = (self.host.time().now(), self.callers.borrow());
-        let is_unreached = |it: &CallingPeer| {
-            it.has_cluster
-                && !it.is_stranger
-                && it.calls_while_silent > Some(1)
-                && now.since(it.called) < self.round
-        };
-        callers.iter().filter(|(_, it)| is_unreached(it)).map(|(url, _)| url.clone()).collect()
+        let is_recent = |called| self.host.time().now().since(called) < self.round;
+        self.callers(|it| it.has_cluster && it.calls_while_silent > Some(1) && is_recent(it.called))
+    }
+
+    /// Notes a claim. Fails if its process does not count: it has withdrawn, or loses the contest that is returned.
+    pub(super) fn hear(&self, claim: Claim) -> Result<(), Option<Contest>> {
+        let is_withdrawn = claim.stage == ClaimStage::Withdrawn;
+        match self.claims.borrow_mut().hear(self.host.time().now(), claim) {
+            None if !is_withdrawn => Ok(()),
+            contest => Err(contest),
+        }
     }
 
     /// If a peer has not answered, the address of its next call is checked, since its name no longer leads to it.
@@ -252,26 +227,28 @@ impl Exchange {
         BoxedService::for_clients(move |request, client| {
             let (exchange, rest) = (Rc::clone(&self), rest.clone());
             async move {
-                match (request.method(), request.uri().path()) {
+                let (path, headers) = (request.uri().path(), request.headers());
+                let (status, text) = match (request.method(), path) {
                     (&Method::GET, REPORT_PATH) => {
-                        exchange.give_report(request.headers(), client.ip())
+                        return exchange.give_report(headers, client.ip());
                     }
-                    (&Method::POST, RECOVER_PATH) => exchange.ask_for_recovery(request).await,
-                    (&Method::POST, CONFIRM_MOVE_PATH) => exchange.confirm_move(request).await,
+                    (&Method::POST, RECOVER_PATH) => {
+                        exchange.ask_for_recovery(&argument(request).await)
+                    }
+                    (&Method::POST, CONFIRM_MOVE_PATH) => {
+                        exchange.confirm_move(&argument(request).await)
+                    }
                     (&Method::POST, RESTORE_COPY_PATH | DELETE_COPY_PATH) => {
-                        exchange.change_quarantine(request).await
+                        let is_deletion = path == DELETE_COPY_PATH;
+                        exchange.change_quarantine(&argument(request).await, is_deletion).await
                     }
-                    (_, path)
-                        if path.starts_with("/raft")
-                            && exchange.is_from_impostor(request.headers()) =>
-                    {
-                        text_response(
-                            StatusCode::PRECONDITION_FAILED,
-                            "this member id runs at another peer URL",
-                        )
-                    }
-                    _ => rest(request, client).await,
-                }
+                    _ if path.starts_with("/raft") && exchange.is_from_impostor(headers) => (
+                        StatusCode::PRECONDITION_FAILED,
+                        "this member id runs at another peer URL".into(),
+                    ),
+                    _ => return rest(request, client).await,
+                };
+                page_response(status, "text/plain; charset=utf-8", text + "\n")
             }
         })
     }
@@ -279,10 +256,7 @@ impl Exchange {
     fn give_report(self: Rc<Self>, headers: &HeaderMap, from: Option<IpAddr>) -> Response<Body> {
         let asker = [headers::sender_id(headers), headers::cluster(headers).map(NodeId)];
         let asker = asker.map(|id| id.unwrap_or(NodeId::NONE));
-        let mut remarks = Remarks::new(&self.deployment, self.settings.get());
-        (remarks.activity, remarks.sickness) = (self.activity(), self.sickness());
-        remarks.quarantine.clone_from(&self.copies.statuses.borrow());
-        remarks.unreached = self.unreached();
+        let mut remarks = self.remarks();
         remarks.contest = Rc::clone(&self).hear_call(headers, asker, from).map(ContestJson::from);
         let report = ReportJson::new(self.url.clone(), self.report(), remarks, asker);
         let body = serde_json::to_string(&report).expect("strings and numbers always become JSON");
@@ -305,12 +279,8 @@ impl Exchange {
         if !names.contains(&0) && names[0] != names[1] && !self.claims.borrow().is_listed(&claim) {
             return None;
         }
-        let is_withdrawn = claim.stage == ClaimStage::Withdrawn;
-        let contest = self.claims.borrow_mut().hear(self.host.time().now(), claim);
-        if contest.is_none() && !is_withdrawn {
-            self.note_caller(url, from, cluster != NodeId::NONE);
-        }
-        contest
+        let heard = self.hear(claim);
+        heard.map(|()| self.note_caller(url, from, cluster != NodeId::NONE)).err()?
     }
 
     fn is_from_impostor(&self, headers: &HeaderMap) -> bool {
@@ -328,14 +298,7 @@ impl Exchange {
         if url == self.url || callers.len() >= CALLERS_MAX && !callers.contains_key(&url) {
             return;
         }
-        let caller = callers.entry(url.clone()).or_insert(CallingPeer {
-            called: now,
-            checking_until: now,
-            translated: None,
-            is_stranger: false,
-            has_cluster,
-            calls_while_silent: None,
-        });
+        let caller = callers.entry(url.clone()).or_default();
         caller.calls_while_silent = caller.calls_while_silent.map(|it| it.saturating_add(1));
         caller.has_cluster = has_cluster;
         if !caller.is_stranger {
@@ -345,11 +308,8 @@ impl Exchange {
             .filter(|it| ![self.host.address(&place), caller.translated].contains(&Some(*it)));
         if let Some(address) = address.filter(|_| caller.checking_until <= now) {
             caller.checking_until = now.after(self.timeout);
-            self.host.spawn(Rc::clone(&self).check_address(
-                url.clone(),
-                place.into_owned(),
-                address,
-            ));
+            let place = place.into_owned();
+            self.host.spawn(Rc::clone(&self).check_address(url, place, address));
         }
     }
 
@@ -358,10 +318,9 @@ impl Exchange {
         let trial = PeerHost::new(self.host.runtime.clone());
         trial.learn(&place, address);
         // With this member's URL the peer would check in return, and so on for ever.
-        let headers = self.headers_naming(None);
         let answer =
-            trial.time().within(self.timeout, ask(&trial, &url, headers, (&mut None, || ()))).await;
-        let has_answered = matches!(answer, Ok(Ok(it)) if !it.is_from_stranger(&self, &url));
+            trial.time().within(self.timeout, self.ask(&trial, &url, None, &mut None)).await;
+        let has_answered = matches!(answer, Ok(Ok(it)) if !it.is_from_stranger);
         // A trial forgets an address that fails, and dials the name.
         let is_by_name = trial.address(&place).is_none();
         if has_answered && !is_by_name {
@@ -383,39 +342,33 @@ impl Exchange {
         }
     }
 
-    async fn confirm_move(&self, request: Request<RequestBody>) -> Response<Body> {
-        let named = read_argument(request).await;
-        if self.report().running().is_none_or(|it| format!("{:x}", it.cluster.id) != named) {
-            return text_response(StatusCode::CONFLICT, "this is no member of the named cluster");
+    fn confirm_move(&self, cluster: &str) -> (StatusCode, String) {
+        if self.report().running().is_none_or(|it| format!("{:x}", it.cluster.id) != cluster) {
+            return (StatusCode::CONFLICT, "this is no member of the named cluster".into());
         }
         self.is_move_confirmed.set(true);
-        text_response(StatusCode::ACCEPTED, "this member runs at its new peer URL")
+        (StatusCode::ACCEPTED, "this member runs at its new peer URL".into())
     }
 
-    async fn ask_for_recovery(&self, request: Request<RequestBody>) -> Response<Body> {
-        let named = read_argument(request).await;
+    fn ask_for_recovery(&self, cluster: &str) -> (StatusCode, String) {
         let own = self.report().running().map(|it| format!("{:x}", it.cluster.id));
         let refusal = match (own, &*self.best_survivor.borrow()) {
             _ if self.must_recover.get() => None,
             (None, _) => Some("this member has no state to recover from"),
-            (Some(own), _) if own != named => {
+            (Some(own), _) if own != cluster => {
                 Some("this member belongs to another cluster than the one named")
             }
             (_, None) => Some(
                 "the cluster has a leader, or enough members to elect one, or is being recovered",
             ),
-            (_, Some(best)) if *best != self.url => Some("another member has a newer log"),
-            (_, Some(_)) => None,
+            (_, Some(best)) => (*best != self.url).then_some("another member has a newer log"),
         };
-        let (status, text) = match refusal {
-            Some(why) => (StatusCode::CONFLICT, why),
-            None => {
-                self.must_recover.set(true);
-                self.stop_for_recovery();
-                (StatusCode::ACCEPTED, "this member becomes a new cluster")
-            }
-        };
-        text_response(status, text)
+        if let Some(why) = refusal {
+            return (StatusCode::CONFLICT, why.into());
+        }
+        self.must_recover.set(true);
+        self.stop_for_recovery();
+        (StatusCode::ACCEPTED, "this member becomes a new cluster".into())
     }
 
     /// Only a start can replace the files, so a member that runs starts again.
@@ -428,14 +381,10 @@ impl Exchange {
 }
 
 /// The body of an operator's request; empty if it cannot be read.
-pub(super) async fn read_argument(request: Request<RequestBody>) -> String {
+async fn argument(request: Request<RequestBody>) -> String {
     let body = Limited::new(request.into_body(), ARGUMENT_MAX).collect().await;
     let body = body.map(http_body_util::Collected::to_bytes).unwrap_or_default();
     String::from_utf8_lossy(body.trim_ascii()).into_owned()
-}
-
-pub(super) fn text_response(status: StatusCode, text: &str) -> Response<Body> {
-    page_response(status, "text/plain; charset=utf-8", format!("{text}\n"))
 }
 
 /// Where a peer that has called from an IP address would listen, if its URL has a name.

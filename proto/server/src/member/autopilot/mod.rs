@@ -29,13 +29,12 @@ use super::config::{AutopilotConfig, Config};
 use super::links::SharedRoutes;
 use keel_core::NodeId;
 use keel_core::autopilot::{
-    Autopilot, DesiredMembership, FenceWatch, MemberSettings, Peers, RecoveryWatch, Survey, Wait,
+    Autopilot, DesiredMembership, FenceWatch, MemberSettings, Peers, RecoveryWatch, Survey,
 };
 use keel_core::members::Cluster;
 use keel_core::rng::Rng;
 use keel_core::startup::draw_id;
 use keel_host::{Host, Logger, Time};
-use keel_wire::messages::autopilot::DetailedPage;
 use std::rc::Rc;
 use std::time::Duration;
 use survey::Surveyor;
@@ -83,11 +82,11 @@ impl Pilot {
         exchange.settings.set(MemberSettings { requests_auth, rollback: None });
         Some(Pilot {
             host: host.clone(),
-            surveyor: Surveyor::new(Rc::clone(&exchange)),
+            surveyor: Surveyor::default(),
             routes: exchange.routes.clone(),
             exchange,
             autopilot: Autopilot::new(election),
-            gate: ClientGate::new(),
+            gate: ClientGate::default(),
             interval: election / 2,
             next_id,
             last_survey: None,
@@ -109,13 +108,13 @@ impl Pilot {
     fn follow_state(&self, cluster: &Cluster, committed: Option<&DesiredMembership>) {
         if self.settings.peers.is_empty() {
             let listed = || DesiredMembership::of_members(cluster, &Peers::new());
-            self.exchange.declare(committed.cloned().unwrap_or_else(listed).peers);
+            self.exchange.declared.replace(committed.cloned().unwrap_or_else(listed).peers);
         }
     }
 
     /// Asks all other members once.
     async fn survey(&mut self, committed: Option<&DesiredMembership>) -> Survey {
-        let mut survey = self.surveyor.ask_all(committed).await;
+        let mut survey = self.surveyor.ask_all(&self.exchange, committed).await;
         let now = self.host.time().now();
         self.exchange.moved.take().into_iter().for_each(|url| self.autopilot.on_moved(now, url));
         self.autopilot.complete(&mut survey);
@@ -124,32 +123,6 @@ impl Pilot {
         let size = committed.map_or(0, |it| it.peers.len()).max(survey.own().declared.len());
         self.review_copies(&survey, size);
         survey
-    }
-
-    /// Tells peers and operators what this member is doing, or waiting for; nothing if all is well.
-    fn show(&self, survey: &Survey, committed: Option<&DesiredMembership>, activity: String) {
-        if self.exchange.set_activity(&activity) && !activity.is_empty() {
-            self.logger.info("autopilot", &[("activity", activity.as_str().into())]);
-        }
-        let mut activities = self.surveyor.activities().clone();
-        activities.insert(survey.me.clone(), activity);
-        let (health, sicknesses) = (self.autopilot.health(), self.surveyor.sicknesses());
-        let signs = &self.surveyor.signs;
-        let mut page = page::page(survey, signs, health, committed, &activities, sicknesses);
-        if page.activity.is_empty() {
-            page.activity.push_str(self.notice);
-        }
-        let places = page.members.iter().map(|member| &member.url);
-        let strangers = places.filter(|url| signs.strangers.contains(*url)).cloned().collect();
-        let mut quarantine =
-            [&self.exchange.copies.statuses.borrow()[..], &self.surveyor.copies].concat();
-        quarantine.sort_by(|one, other| one.url.cmp(&other.url));
-        let deployment = self.settings.deployment.name().to_owned();
-        let moved = match signs.wait_for_leader(survey) {
-            Wait::Confirmation(urls) => urls,
-            _ => Vec::new(),
-        };
-        self.settings.status.set(DetailedPage { page, deployment, strangers, quarantine, moved });
     }
 
     pub(super) async fn pause(&self) {

@@ -1,108 +1,106 @@
 //! What operators see of a survey.
 
-use keel_core::NodeId;
-use keel_core::autopilot::{
-    DesiredMembership, Health, MemberStage, Peers, Report, Signs, Survey, Wait,
-};
-use keel_core::members::Member;
-use keel_wire::messages::autopilot::{MemberStatus, StatusPage};
+use super::Pilot;
+use super::report::Remarks;
+use super::survey::with_members;
+use keel_core::autopilot::{DesiredMembership, Health, MemberStage, Report, Running, Survey, Wait};
+use keel_wire::messages::autopilot::{DetailedPage, MemberStatus, StatusPage};
 use std::collections::BTreeMap;
 
-/// The page of the member that has made a survey. The maps have what each member says, by its URL.
-pub(super) fn page(
-    survey: &Survey,
-    signs: &Signs,
-    health: &Health,
-    committed: Option<&DesiredMembership>,
-    activities: &BTreeMap<String, String>,
-    sicknesses: &BTreeMap<String, String>,
-) -> StatusPage {
-    let declared = committed.map_or(&survey.own().declared, |it| &it.peers);
-    let mut places: Peers = declared.iter().chain(survey.reports.keys()).cloned().collect();
-    let informed = survey.best_informed();
-    for member in informed.iter().flat_map(|it| it.cluster.members.values()) {
-        if !member.peer_urls.iter().any(|url| places.contains(url)) {
-            places.extend(member.peer_urls.first().cloned());
+impl Pilot {
+    /// Tells peers and operators what this member is doing, or waiting for; nothing if all is well.
+    pub(super) fn show(
+        &self,
+        survey: &Survey,
+        committed: Option<&DesiredMembership>,
+        activity: String,
+    ) {
+        if self.exchange.activity.replace(activity.clone()) != activity && !activity.is_empty() {
+            self.logger.info("autopilot", &[("activity", activity.as_str().into())]);
+        }
+        let (mut remarks, signs) = (self.surveyor.remarks.clone(), &self.surveyor.signs);
+        remarks.insert(survey.me.clone(), self.exchange.remarks());
+        let page = self.page(survey, committed, &remarks);
+        let places = page.members.iter().map(|member| &member.url);
+        let strangers = places.filter(|url| signs.strangers.contains(*url)).cloned().collect();
+        let quarantine = remarks.into_values().flat_map(|it| it.quarantine).collect();
+        let deployment = self.settings.deployment.name().to_owned();
+        let moved = match signs.wait_for_leader(survey) {
+            Wait::Confirmation(urls) => urls,
+            _ => Vec::new(),
+        };
+        self.settings.status.set(DetailedPage { page, deployment, strangers, quarantine, moved });
+    }
+
+    fn page(
+        &self,
+        survey: &Survey,
+        committed: Option<&DesiredMembership>,
+        remarks: &BTreeMap<String, Remarks>,
+    ) -> StatusPage {
+        let (informed, health) = (survey.best_informed(), self.autopilot.health());
+        let declared = committed.map_or(&survey.own().declared, |it| &it.peers);
+        let places = declared.iter().chain(survey.reports.keys()).cloned().collect();
+        let places =
+            with_members(places, informed.iter().flat_map(|it| it.cluster.members.values()));
+        let status = |url| member_status(survey, health, remarks.get(&url), url);
+        let members: Vec<_> = places.into_iter().map(status).collect();
+        // After `member update`, the leader may still answer at its old URL.
+        let leader =
+            survey.running().find(|(_, it)| informed.is_some_and(|best| best.leader == it.id));
+        let leader =
+            members.iter().find(|it| leader.map_or(it.role == "leader", |(url, _)| it.url == *url));
+        let own = members.iter().find(|it| it.url == survey.me);
+        let mut activities = own.into_iter().chain(leader).map(|it| it.activity.as_str());
+        StatusPage {
+            url: survey.me.clone(),
+            cluster: informed.map(|it| format!("{:x}", it.cluster.id)).unwrap_or_default(),
+            size: declared.len(),
+            voters: health.voters,
+            healthy_voters: health.healthy_voters,
+            failure_tolerance: health.failure_tolerance(),
+            activity: activities.find(|it| !it.is_empty()).unwrap_or(self.notice).into(),
+            best_survivor: self.surveyor.signs.best_survivor(survey).cloned(),
+            members,
         }
     }
-    let status = |url: String| MemberStatus {
-        activity: current_activity(survey, activities, &url).cloned().unwrap_or_default(),
-        ..member_status(survey, health, sicknesses.get(&url), url)
-    };
-    let members: Vec<MemberStatus> = places.into_iter().map(status).collect();
-    // After `member update`, the leader may still answer at its old URL.
-    let leader = survey.running().find(|(_, it)| informed.is_some_and(|best| best.leader == it.id));
-    let leader = members.iter().find(|member| match leader {
-        Some((url, _)) => member.url == *url,
-        None => member.role == "leader",
-    });
-    let own = current_activity(survey, activities, &survey.me);
-    let mut activities = own.into_iter().chain(leader.map(|it| &it.activity));
-    StatusPage {
-        url: survey.me.clone(),
-        cluster: informed.map(|it| format!("{:x}", it.cluster.id)).unwrap_or_default(),
-        size: declared.len(),
-        voters: health.voters,
-        healthy_voters: health.healthy_voters,
-        failure_tolerance: health.failure_tolerance(),
-        activity: activities.find(|activity| !activity.is_empty()).cloned().unwrap_or_default(),
-        best_survivor: signs.best_survivor(survey).cloned(),
-        members,
-    }
-}
-
-/// A member says what it waited for at its last survey. If there is a leader by now, nobody must be told to
-/// recover the cluster, or that a recovery is pending.
-fn current_activity<'a>(
-    survey: &Survey,
-    activities: &'a BTreeMap<String, String>,
-    url: &str,
-) -> Option<&'a String> {
-    let is_led = |report: &Report| report.running().is_some_and(|it| it.leader != NodeId::NONE);
-    let led = survey.reports.iter().filter(|(_, report)| is_led(report));
-    let mut ended: Vec<Wait> = led.map(|(url, _)| Wait::Recovery(url.clone())).collect();
-    if survey.reports.get(url).is_some_and(is_led) {
-        ended.extend([Wait::Quorum, Wait::Election]);
-    }
-    activities.get(url).filter(|activity| ended.iter().all(|it| it.to_string() != **activity))
 }
 
 fn member_status(
     survey: &Survey,
     health: &Health,
-    sickness: Option<&String>,
+    remarks: Option<&Remarks>,
     url: String,
 ) -> MemberStatus {
-    let (informed, report) = (survey.best_informed(), survey.reports.get(&url));
-    let mut listed = informed.into_iter().flat_map(|it| &it.cluster.members);
-    let listed = listed.find(|(_, member)| member.peer_urls.contains(&url));
-    let (cluster, leader) = informed.map_or((0, NodeId::NONE), |it| (it.cluster.id, it.leader));
+    let (nobody, report) = (Running::default(), survey.reports.get(&url));
+    let Running { cluster, leader, .. } = survey.best_informed().unwrap_or(&nobody);
+    let listed = cluster.listed_at(&url);
     let role = match listed {
         None => "none",
-        Some((id, _)) if *id == leader => "leader",
-        Some((_, Member { learner: true, .. })) => "learner",
+        Some((id, _)) if id == *leader => "leader",
+        Some((_, member)) if member.learner => "learner",
         Some(_) => "voter",
     };
-    let is_listed_elsewhere = |id| {
-        let member = informed.and_then(|it| it.cluster.members.get(&id));
-        member.is_some_and(|member| !member.peer_urls.contains(&url))
-    };
+    let is_listed_elsewhere =
+        |id| cluster.members.get(id).is_some_and(|it| !it.peer_urls.contains(&url));
     let state = match report.map(|report| &report.stage) {
         None => "silent",
         Some(MemberStage::Empty { is_fetching: true, .. }) => "fetching",
         Some(MemberStage::Empty { .. }) => "empty",
         Some(MemberStage::Damaged) => "damaged",
         Some(MemberStage::Recovering) => "recovering",
-        Some(MemberStage::Running(it)) if it.cluster.id != cluster => "foreign",
-        Some(MemberStage::Running(it)) if is_listed_elsewhere(it.id) => "misplaced",
+        Some(MemberStage::Running(it)) if it.cluster.id != cluster.id => "foreign",
+        Some(MemberStage::Running(it)) if is_listed_elsewhere(&it.id) => "misplaced",
         Some(MemberStage::Running(it)) if health.healthy.contains(&it.id) => "healthy",
-        Some(MemberStage::Running(it)) if it.leader == NodeId::NONE => "running",
-        Some(MemberStage::Running(_)) => sickness.map_or("behind", String::as_str),
+        Some(MemberStage::Running(it)) if !it.is_led() => "running",
+        Some(MemberStage::Running(_)) => {
+            remarks.and_then(|it| it.sickness.as_deref()).unwrap_or("behind")
+        }
     };
-    let running = report.and_then(Report::running).cloned().unwrap_or_default();
-    let last = if running.leader == NodeId::NONE { running.last } else { Default::default() };
+    let running = report.and_then(Report::running).unwrap_or(&nobody);
+    let last = if running.is_led() { nobody.last } else { running.last };
+    let activity = remarks.map(|it| &it.activity).filter(|it| is_current(survey, &url, it));
     MemberStatus {
-        url,
         id: listed.map(|(id, _)| id.to_string()).unwrap_or_default(),
         name: listed.map(|(_, member)| member.name.clone()).unwrap_or_default(),
         role: role.into(),
@@ -112,14 +110,24 @@ fn member_status(
         last_index: last.1.0,
         applied: running.applied.0,
         revision: running.revision,
-        activity: String::new(),
+        activity: activity.cloned().unwrap_or_default(),
+        url,
     }
+}
+
+/// A member says what it waited for at its last survey. If there is a leader by now, nobody must be told to
+/// recover the cluster, or that a recovery is pending.
+fn is_current(survey: &Survey, url: &str, activity: &str) -> bool {
+    let led = || survey.running().filter(|(_, it)| it.is_led()).map(|(url, _)| url);
+    let own = led().filter(|it| *it == url).flat_map(|_| [Wait::Quorum, Wait::Election]);
+    led().cloned().map(Wait::Recovery).chain(own).all(|ended| ended.to_string() != activity)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keel_core::autopilot::Running;
+    use keel_core::NodeId;
+    use keel_core::autopilot::Peers;
 
     #[test]
     fn a_wait_that_a_leader_has_ended_is_not_shown() {
@@ -140,9 +148,8 @@ mod tests {
                 (url.to_owned(), Report { declared: Peers::new(), stage })
             });
             let survey = Survey { me: "me".into(), reports: reports.into() };
-            let activities = BTreeMap::from([("me".into(), wait.to_string())]);
-            let shown = current_activity(&survey, &activities, "me");
-            assert_eq!(shown.is_some(), is_shown, "{wait}; {led} has a leader");
+            let shown = is_current(&survey, "me", &wait.to_string());
+            assert_eq!(shown, is_shown, "{wait}; {led} has a leader");
         }
     }
 }

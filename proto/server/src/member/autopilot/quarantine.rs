@@ -1,20 +1,17 @@
 //! A member's quarantined copies: it reports them, prunes the redundant ones, and takes an operator's requests.
 
-use super::exchange::{read_argument, text_response};
 use super::{Exchange, Pilot};
-use crate::api::RequestBody;
-use http::{Request, Response, StatusCode};
+use http::StatusCode;
 use keel_core::autopilot::{CopyLabel, MemberStage, Survey, may_restore_copy};
 use keel_core::{Instant, NodeId};
 use keel_host::quarantine::{Pending, Quarantine, StoredCopy};
 use keel_host::storage::Directory;
 use keel_host::{Host, Logger, Time};
-use keel_wire::messages::autopilot::{CopyStatus, DELETE_COPY_PATH};
+use keel_wire::messages::autopilot::CopyStatus;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
-use tonic::body::Body;
 
 /// How often copies are listed while there are any: an operator may delete them by hand.
 const LIST_INTERVAL: Duration = Duration::from_secs(30);
@@ -157,9 +154,12 @@ impl Pilot {
 
 impl Exchange {
     /// Answers a request to delete or restore a copy.
-    pub(super) async fn change_quarantine(&self, request: Request<RequestBody>) -> Response<Body> {
-        let (copies, is_deletion) = (&self.copies, request.uri().path() == DELETE_COPY_PATH);
-        let number = read_argument(request).await.parse().ok();
+    pub(super) async fn change_quarantine(
+        &self,
+        number: &str,
+        is_deletion: bool,
+    ) -> (StatusCode, String) {
+        let (copies, number) = (&self.copies, number.parse().ok());
         let refusal = if !copies.stored.borrow().iter().any(|it| Some(it.number) == number) {
             "this member has no such copy"
         } else if copies.requested.get().is_some() || self.report().stage == MemberStage::Recovering
@@ -167,17 +167,17 @@ impl Exchange {
             "this member is recovering the cluster: try again later"
         } else if is_deletion {
             return match copies.update(number).await {
-                Ok(()) => text_response(StatusCode::OK, "the copy is deleted"),
-                Err(why) => text_response(StatusCode::INTERNAL_SERVER_ERROR, &why),
+                Ok(()) => (StatusCode::OK, "the copy is deleted".into()),
+                Err(why) => (StatusCode::INTERNAL_SERVER_ERROR, why),
             };
         } else if copies.may_restore.get() {
             copies.requested.set(number);
             self.stop_for_recovery();
-            return text_response(StatusCode::ACCEPTED, "the copy becomes a new cluster");
+            return (StatusCode::ACCEPTED, "the copy becomes a new cluster".into());
         } else {
             "the other members have a leader, can elect one, or are recovering: stop them first"
         };
-        text_response(StatusCode::CONFLICT, refusal)
+        (StatusCode::CONFLICT, refusal.into())
     }
 }
 

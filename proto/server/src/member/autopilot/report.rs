@@ -25,22 +25,22 @@ pub(super) struct ReportJson {
 }
 
 /// What a member says besides its report. Earlier releases send only some of it.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Remarks {
     pub(super) activity: String,
     /// The name of the cause for which it cannot help to commit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) sickness: Option<String>,
-    settings: Option<SettingsJson>,
-    #[serde(default)]
-    deployment: Option<DeploymentJson>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) settings: Option<SettingsJson>,
+    pub(super) deployment: Option<DeploymentJson>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) quarantine: Vec<CopyStatus>,
     /// The members that call it, and that it cannot call back.
-    #[serde(default, skip_serializing_if = "Peers::is_empty")]
+    #[serde(skip_serializing_if = "Peers::is_empty")]
     pub(super) unreached: Peers,
     /// Set if it knows another machine under the URL of the one that asks.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) contest: Option<ContestJson>,
 }
 
@@ -64,16 +64,16 @@ impl From<ContestJson> for Contest {
     }
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-struct DeploymentJson {
-    name: String,
-    is_named: bool,
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct DeploymentJson {
+    pub(super) name: String,
+    pub(super) is_named: bool,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct SettingsJson {
-    requests_auth: bool,
-    rollback: Option<u64>,
+pub(super) struct SettingsJson {
+    pub(super) requests_auth: bool,
+    pub(super) rollback: Option<u64>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -101,16 +101,6 @@ struct RunningJson {
 }
 
 impl Remarks {
-    pub(super) fn new(deployment: &Deployment, settings: MemberSettings) -> Remarks {
-        let (name, is_named) = (deployment.name().into(), deployment.is_named());
-        let MemberSettings { requests_auth, rollback } = settings;
-        Remarks {
-            deployment: Some(DeploymentJson { name, is_named }),
-            settings: Some(SettingsJson { requests_auth, rollback }),
-            ..Remarks::default()
-        }
-    }
-
     pub(super) fn deployment(&self) -> Option<Deployment> {
         let DeploymentJson { name, is_named } = self.deployment.as_ref()?;
         Some(if *is_named { Deployment::named(name) } else { Deployment::unnamed(name) })
@@ -125,6 +115,8 @@ impl Remarks {
 impl ReportJson {
     /// A report for a member with these ids: its own, and its cluster's.
     pub(super) fn new(url: String, report: Report, remarks: Remarks, asker: [NodeId; 2]) -> Self {
+        let marks =
+            asker.into_iter().flat_map(|id| Descent::ALL.map(|by| by.mark(id))).chain(asker);
         let stage = match report.stage {
             MemberStage::Empty { id, has_served, is_fetching } => {
                 StageJson::Empty { id: id.0, has_served, is_fetching }
@@ -135,10 +127,9 @@ impl ReportJson {
                 id: it.id.0,
                 cluster: it.cluster.id,
                 members: members::list(&it.cluster),
-                removed: asker
-                    .into_iter()
-                    .flat_map(|id| Descent::ALL.map(|by| by.mark(id)).into_iter().chain([id]))
-                    .filter_map(|id| Some(it.cluster.removed.get(&id)?.0))
+                removed: marks
+                    .filter(|id| it.cluster.removed.contains(id))
+                    .map(|id| id.0)
                     .collect(),
                 leader: it.leader.0,
                 commit: it.commit.0,
@@ -153,7 +144,9 @@ impl ReportJson {
 
     /// `None` unless the body is a valid report of the member at this URL.
     pub(super) fn parse(body: &[u8], url: &str) -> Option<(Report, Remarks)> {
-        let json = serde_json::from_slice::<ReportJson>(body).ok().filter(|it| it.url == url)?;
+        let mut json =
+            serde_json::from_slice::<ReportJson>(body).ok().filter(|it| it.url == url)?;
+        json.remarks.quarantine.retain(|copy| copy.url == url);
         let stage = match json.stage {
             StageJson::Empty { id, has_served, is_fetching } => {
                 MemberStage::Empty { id: NodeId(id), has_served, is_fetching }

@@ -5,19 +5,26 @@ use super::{Exchange, Pilot, label_files};
 use crate::Handle;
 use crate::member::storage::record;
 use keel_core::autopilot::{
-    ClaimStage, CopyLabel, DesiredMembership, QuarantineReason, Relocation, Removal, Standing,
-    Step, Survey, Wait, must_yield, rival_to_report,
+    ClaimStage, CopyLabel, DesiredMembership, QuarantineReason, Relocation, Removal, Running,
+    Standing, Step, Survey, Wait, must_yield, rival_to_report,
 };
 use keel_core::members::{Cluster, Member};
 use keel_core::node::with_desired_membership;
 use keel_core::raft::ChangeStep;
 use keel_core::startup::{StartStage, Vacancy};
-use keel_core::{Index, NodeId, Order, Refusal, Term};
+use keel_core::{Index, Instant, NodeId, Order, Refusal, Term};
 use keel_host::storage::Storage;
 use keel_host::{Failure, Host, Logger, Stop, Time};
 use keel_wire::messages::{convert, members, refusal};
-use std::convert::Infallible;
 use std::rc::Rc;
+
+/// What becomes of the files of a member that has stopped for a peer's report.
+#[derive(Clone, Copy)]
+pub(super) enum Verdict {
+    /// Their cluster has a successor.
+    Replaced,
+    Record(StartStage),
+}
 
 /// What is left to do for the autopilot when its member has stopped.
 pub(in crate::member) struct PilotEnd {
@@ -49,8 +56,8 @@ impl Pilot {
         let end = PilotEnd { exchange, cluster, restart, next_id: self.next_id, logger };
         self.host.clone().spawn(async move {
             let work = async {
-                if (has_state || self.await_state(&handle).await) && self.run(&handle).await {
-                    self.await_removal(&handle).await;
+                if has_state || self.await_state(&handle).await {
+                    self.run(&handle).await;
                 }
             };
             tokio::select! {
@@ -63,44 +70,39 @@ impl Pilot {
         end
     }
 
-    /// Returns when the member must start again, and whether it waits for its removal before.
-    async fn run(&mut self, handle: &Handle) -> bool {
+    /// Returns when the member must start again.
+    async fn run(&mut self, handle: &Handle) {
+        let mut drained = None;
         while !self.exchange.must_recover.get() {
-            let Some(survey) = self.survey_as_member(handle).await else {
-                return false;
-            };
-            let desired = handle.latest().desired_membership().cloned();
-            let now = self.host.time().now();
-            if desired.is_some_and(|it| self.autopilot.must_drain(now, &survey, &it)) {
-                return true;
+            let Some(survey) = self.survey_as_member(handle).await else { return };
+            let (now, desired) =
+                (self.host.time().now(), handle.latest().desired_membership().cloned());
+            let best = self.surveyor.signs.best_survivor(&survey);
+            self.exchange.best_survivor.replace(best.cloned());
+            match drained {
+                None if desired.is_some_and(|it| self.autopilot.must_drain(now, &survey, &it)) => {
+                    drained = Some(self.drain().await);
+                    continue;
+                }
+                // It was not removed after all, and only a start opens the gate again.
+                Some(since) if self.autopilot.must_undrain(now, &survey, since) => {
+                    return self.settings.restart.trigger();
+                }
+                _ => self.act(handle, &survey).await,
             }
-            self.exchange
-                .best_survivor
-                .replace(self.surveyor.signs.best_survivor(&survey).cloned());
-            self.act(handle, &survey).await;
             self.pause().await;
         }
         // Each of the others asks once more, and so knows why this member falls silent.
         self.host.time().sleep(self.exchange.round).await;
-        false
     }
 
-    /// Goes on as a voter while the clients finish their calls and leave. If it is not removed then, it starts again
-    /// to serve them.
-    async fn await_removal(&mut self, handle: &Handle) {
+    /// Returns when the clients have had the time to finish their calls and leave. The member goes on as a voter.
+    async fn drain(&self) -> Instant {
         self.logger.info("draining clients: this member is about to be removed", &[]);
         self.gate.close();
         self.host.time().sleep(self.interval * 2).await;
         self.exchange.is_drained.set(true);
-        let drained = self.host.time().now();
-        while let Some(survey) = self.survey_as_member(handle).await {
-            if self.autopilot.must_undrain(self.host.time().now(), &survey, drained) {
-                return self.settings.restart.trigger();
-            }
-            // It may be elected meanwhile.
-            self.act(handle, &survey).await;
-            self.pause().await;
-        }
+        self.host.time().now()
     }
 
     /// Asks the others; `None` if they dispute this member's files.
@@ -113,10 +115,8 @@ impl Pilot {
         self.follow_state(&cluster, desired.as_ref());
         let survey = self.survey(desired.as_ref()).await;
         let standing = self.recovery.judge(&survey);
-        self.exchange.is_replaced.set(matches!(standing, Standing::Replaced(_)));
         self.fence.observe(&survey);
         let fence = self.fence.upheld();
-        self.exchange.fence.set(fence);
         let (revision, status) = handle.revision_and_status();
         // A majority that has only started beside its recovery has no writes that the operator has not given up.
         let has_written = *self.first_revision.get_or_insert(revision) < revision;
@@ -129,10 +129,15 @@ impl Pilot {
             | Standing::Replaced(peer)
             | Standing::Copied(peer) => (None, Some(peer)),
         };
-        self.exchange.has_yielded.set(rival.is_some() && keeps_files);
         let twin = self.surveyor.signs.twin(status.id).filter(|it| it.is_proven).map(|it| &it.url);
         let voter = fence.and_then(|it| it.url(&survey));
         let Some(peer) = rival.or(witness).or(twin).or(voter) else { return Some(survey) };
+        // A restart ends the wait of a member that has yielded, so that must not hide a fence.
+        let yielded = (rival.is_some() && keeps_files).then_some(StartStage::Yielded);
+        self.exchange.verdict.set(match standing {
+            Standing::Replaced(_) => Some(Verdict::Replaced),
+            _ => fence.map(StartStage::Fenced).or(yielded).map(Verdict::Record),
+        });
         let fields = [("reported-by", peer.as_str().into())];
         self.logger
             .warn("restarting: a peer says that this member no longer belongs here", &fields);
@@ -143,30 +148,30 @@ impl Pilot {
     async fn act(&self, handle: &Handle, survey: &Survey) {
         let (view, now) = (handle.latest(), self.host.time().now());
         let (cluster, is_manual) = (&*view.cluster, self.autopilot.is_manual(&view.cluster));
+        let desired = view.desired_membership();
         // An operator's changes have made it obsolete, and a relocation could undo one.
-        let committed = view.desired_membership().filter(|_| !is_manual);
+        let shown = desired.filter(|_| !is_manual);
         if !is_manual
-            && let Some(Relocation { id, url, desired }) = Relocation::next(survey, committed)
+            && let Some(Relocation { id, url, desired }) = Relocation::next(survey, desired)
         {
             let activity = format!("listing member {id} at {url}");
             let change = update(handle, cluster, id, Some(url), desired);
-            return self.attempt(handle, survey, committed, activity, change).await;
+            return self.attempt(handle, survey, shown, activity, change).await;
         }
-        let is_led = survey.own().running().is_some_and(|it| it.leader != NodeId::NONE);
         let contest = self.exchange.claims.borrow().open_contest(now).map(|it| it.wait());
         let conflict = contest.or_else(|| rival_to_report(survey).cloned().map(Wait::Foreign));
-        let step = match is_manual {
-            true => self.autopilot.assist(now, survey),
-            false => self.autopilot.lead(now, survey, committed),
-        };
+        let step = self
+            .autopilot
+            .assist(now, survey)
+            .or_else(|| self.autopilot.lead(now, survey, desired));
         let step = match (step, conflict) {
             (None | Some(Step::Rest | Step::Wait(_)), Some(conflict)) => Step::Wait(conflict),
             (Some(step), _) => step,
-            (None, None) if is_led => Step::Rest,
+            (None, None) if survey.own().running().is_some_and(Running::is_led) => Step::Rest,
             (None, None) => Step::Wait(self.surveyor.signs.wait_for_leader(survey)),
         };
         let activity = describe(&step, cluster);
-        self.attempt(handle, survey, committed, activity, carry_out(handle, cluster, step)).await;
+        self.attempt(handle, survey, shown, activity, carry_out(handle, cluster, step)).await;
     }
 
     /// Makes a change, and shows how it goes.
@@ -179,15 +184,14 @@ impl Pilot {
         change: impl Future<Output = Result<(), Refusal>>,
     ) {
         // A step that is refused again and again is not news each time.
-        if !self.exchange.activity().starts_with(&format!("{activity}:")) {
+        if !self.exchange.activity.borrow().starts_with(&format!("{activity}:")) {
             self.show(survey, committed, activity.clone());
         }
         // Without a quorum the step only times out, and until then operators would see a leader.
         let outcome = tokio::select! {
             biased;
             outcome = change => outcome,
-            () = self.until_deposed(handle) => return,
-            never = self.keep_claim(committed) => match never {},
+            () = self.call_while_leading(handle, committed) => return,
         };
         if let Err(why) = outcome {
             let why = refusal::status(why);
@@ -196,19 +200,12 @@ impl Pilot {
     }
 
     /// Goes on calling the peers, who would otherwise let a copy of this machine take its URL and its id.
-    async fn keep_claim(&self, committed: Option<&DesiredMembership>) -> Infallible {
+    async fn call_while_leading(&self, handle: &Handle, committed: Option<&DesiredMembership>) {
         // The step may end in the middle of a survey, which would close the connections of the usual one.
-        let mut surveyor = Surveyor::new(self.exchange());
-        loop {
-            self.pause().await;
-            surveyor.ask_all(committed).await;
-        }
-    }
-
-    async fn until_deposed(&self, handle: &Handle) {
-        let me = handle.status().id;
+        let (mut surveyor, me) = (Surveyor::default(), handle.status().id);
         while handle.status().leader == me {
             self.pause().await;
+            surveyor.ask_all(&self.exchange, committed).await;
         }
     }
 }
@@ -227,10 +224,8 @@ fn describe(step: &Step, cluster: &Cluster) -> String {
             format!("removing {}, which is not in the desired membership", url(id))
         }
         Step::Remove(id, Removal::Lost) if cluster.members[id].learner => {
-            format!(
-                "removing the learner {}, which makes no progress or has lost its data",
-                url(id)
-            )
+            let url = url(id);
+            format!("removing the learner {url}, which makes no progress or has lost its data")
         }
         Step::Remove(id, Removal::Lost) => {
             format!("replacing {}, which has lost its data", url(id))
@@ -285,10 +280,8 @@ impl PilotEnd {
         reason: QuarantineReason,
         by: NodeId,
     ) -> Result<(), Failure> {
-        self.logger.warn(
-            "restarting: a leader contradicts the log of this member",
-            &[("leader-id", by.to_string().into())],
-        );
+        let fields = [("leader-id", by.to_string().into())];
+        self.logger.warn("restarting: a leader contradicts the log of this member", &fields);
         record(disk, StartStage::Contradicted { by, reason })?;
         self.restart.trigger();
         Ok(())
@@ -306,11 +299,8 @@ impl PilotEnd {
         record(disk, StartStage::Vacant(Vacancy::after_member(self.next_id)))?;
         // Only now: files that could still change would outgrow their label.
         let (cluster, reached) = (self.cluster, self.exchange.copies.reached.get());
-        label_files(
-            disk,
-            CopyLabel { reason, cluster, last, reached, ..CopyLabel::default() },
-            &self.logger,
-        );
+        let label = CopyLabel { reason, cluster, last, reached, ..CopyLabel::default() };
+        label_files(disk, label, &self.logger);
         self.restart.trigger();
         Ok(())
     }
@@ -321,21 +311,19 @@ impl PilotEnd {
         disk: &mut dyn Storage,
         last: (Term, Index),
     ) -> Result<(), Failure> {
-        if self.exchange.is_replaced.get() {
-            return self.retire(disk, QuarantineReason::Replaced, last);
+        match self.exchange.verdict.get() {
+            Some(Verdict::Replaced) => self.retire(disk, QuarantineReason::Replaced, last),
+            Some(Verdict::Record(stage)) => record(disk, stage),
+            None if self.exchange.must_recover.get() => {
+                let at = self.exchange.host.time().unix().as_secs();
+                record(
+                    disk,
+                    StartStage::Consent { at, copy: self.exchange.copies.requested.get() },
+                )?;
+                self.restart.trigger();
+                Ok(())
+            }
+            None => Ok(()),
         }
-        if let Some(fence) = self.exchange.fence.get() {
-            return record(disk, StartStage::Fenced(fence));
-        }
-        // A restart ends this wait, so it must not hide a fence.
-        if self.exchange.has_yielded.get() {
-            return record(disk, StartStage::Yielded);
-        }
-        if self.exchange.must_recover.get() {
-            let at = self.exchange.host.time().unix().as_secs();
-            record(disk, StartStage::Consent { at, copy: self.exchange.copies.requested.get() })?;
-            self.restart.trigger();
-        }
-        Ok(())
     }
 }

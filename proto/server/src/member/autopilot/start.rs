@@ -79,7 +79,7 @@ impl Pilot {
     ) -> Option<u64> {
         match phase {
             StartPhase::Recovering => self.exchange.settings.get().rollback,
-            _ => self.surveyor.settings.rollback(self.last_survey.as_ref()?, cluster),
+            _ => self.surveyor.settings().rollback(self.last_survey.as_ref()?, cluster),
         }
     }
 

@@ -38,6 +38,7 @@ impl Site<'_> {
 
     fn perform(&mut self, action: &Action) -> (ResolvedAction, Effect) {
         self.review_links();
+        self.records.leaving = None;
         let (mut resolved, _) = self.world.record_action(action);
         let (line, effect) = (resolved.clone(), self.effect_of(&resolved));
         if matches!(action, Action::RevertDisk(_)) {

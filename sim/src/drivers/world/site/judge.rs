@@ -3,6 +3,7 @@
 use super::Site;
 use super::layout::Flags;
 use super::records::{Acknowledgement, Assumption, ClusterHistory, VolumeRecord};
+use crate::drivers::world::commands::MemberCommand;
 use crate::drivers::world::machine::Machine;
 use crate::judge::invariants::autopilot::machine_at;
 use crate::machine::member::name;
@@ -257,9 +258,27 @@ impl Site<'_> {
         let had_vote = |id| before.cluster.voters().any(|(it, _)| it == id);
         view.cluster.voters().filter(|(id, _)| !had_vote(*id)).try_for_each(|(_, voter)| {
             let url = &voter.peer_urls[0];
+            let is_undone = self.records.leaving.as_ref().is_some_and(|(removed, at)| {
+                removed == url && self.now().since(*at) < self.election() * ABSENCE
+            });
+            require(!is_undone, "consent", || {
+                format!("{url} votes again right after `member remove`")
+            })?;
             require(self.records.may_vote.contains(url), "consent", || {
                 format!("{url} gets a vote, for which no flags and no command have asked")
             })
+        })
+    }
+
+    /// The machine of the voter that a command removes, if all members have long run, and its flags name it.
+    pub(super) fn leaving_by(&self, command: &MemberCommand) -> Option<usize> {
+        let MemberCommand::Remove(id) = command else { return None };
+        let ours = self.layout.ours();
+        let is_sound = !self.layout.is_rewired && ours.iter().all(|at| self.is_established(*at));
+        ours.into_iter().filter(|_| is_sound).find(|at| {
+            self.status(*at).is_some_and(|it| it.id == *id)
+                && self.entry_at(*at).is_some_and(|(listed, it)| listed == *id && !it.learner)
+                && self.is_among(*at, self.layout.machines[*at].peers)
         })
     }
 

@@ -44,6 +44,7 @@ impl Site<'_> {
     /// Sends a command, and notes what the operator has thereby asked for.
     pub(super) fn order(&mut self, leader: usize, command: MemberCommand) -> Answer {
         let listed = self.records.wanted().map(|it| it.newest.cluster.clone()).unwrap_or_default();
+        self.records.leaving = self.leaving_by(&command).map(|at| (self.url_of(at), self.now()));
         let records = &mut self.records;
         match &command {
             MemberCommand::Add(url) => {

@@ -102,6 +102,8 @@ pub(super) struct Records {
     pub(super) may_vote: BTreeSet<String>,
     /// The members that a command was meant to remove.
     pub(super) dismissed: BTreeSet<NodeId>,
+    /// The peer URL of a running voter that the operator's last step has removed from a sound cluster, and when.
+    pub(super) leaving: Option<(String, Instant)>,
     pub(super) snapshot: Option<Snapshot>,
     /// The machines whose processes have `--force-new-cluster`.
     pub(super) forcing: BTreeSet<usize>,
