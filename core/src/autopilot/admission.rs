@@ -12,7 +12,7 @@ use super::location::locate;
 use super::standing::has_replacement;
 use super::{MemberStage, Report, Survey, Wait, wait_for_leader};
 use crate::members::{Cluster, Member};
-use crate::startup::{Evidence, Past, has_served};
+use crate::startup::has_served;
 use crate::types::NodeId;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -85,13 +85,10 @@ pub fn admission(id: NodeId, survey: &Survey, may_found_alone: bool) -> Admissio
     if is_taken || clashes_unlisted(id, survey) || survey.knows_removed(id).is_some() {
         return Admission::DrawId;
     }
-    let join = join(id, survey);
-    let decided = match (Evidence::of_survey(survey, join.is_some()).past(), join) {
-        (Past::New, Some(join)) => Ok(join),
-        (Past::Wiped, _) => rejoin(survey),
-        _ if !survey.own().declared.contains(&survey.me) => Err(Wait::Undeclared),
-        (Past::Unknown(silent), _) => Err(Wait::Silent(silent)),
-        (Past::New, None) => bootstrap(survey, may_found_alone).map(Admission::Found),
+    let decided = match join(id, survey) {
+        Some(join) => Ok(join),
+        None if survey.running().next().is_some() => rejoin(survey),
+        None => bootstrap(survey, may_found_alone).map(Admission::Found),
     };
     decided.unwrap_or_else(Admission::Wait)
 }
@@ -122,10 +119,14 @@ fn join(id: NodeId, survey: &Survey) -> Option<Admission> {
 #[doc(hidden)]
 #[must_use]
 pub fn is_abandoned(id: NodeId, survey: &Survey) -> bool {
-    let have_all_answered =
-        survey.own().declared.iter().all(|url| survey.reports.contains_key(url));
     survey.knows_removed(id).is_some()
-        || join(id, survey).is_none() && (have_all_answered || has_replacement(survey))
+        || join(id, survey).is_none()
+            && (silent_peers(survey).is_empty() || has_replacement(survey))
+}
+
+/// The declared members that have not answered.
+pub(crate) fn silent_peers(survey: &Survey) -> Vec<String> {
+    survey.own().declared.iter().filter(|url| !survey.reports.contains_key(*url)).cloned().collect()
 }
 
 fn rejoin(survey: &Survey) -> Result<Admission, Wait> {
@@ -155,7 +156,12 @@ pub(crate) fn leader_lacks_autopilot(survey: &Survey) -> bool {
 }
 
 fn bootstrap(survey: &Survey, may_found_alone: bool) -> Result<Bootstrap, Wait> {
-    let declared = &survey.own().declared;
+    let (declared, silent) = (&survey.own().declared, silent_peers(survey));
+    if !declared.contains(&survey.me) {
+        return Err(Wait::Undeclared);
+    } else if !silent.is_empty() && !mutant!(SilenceMeansNew) {
+        return Err(Wait::Silent(silent));
+    }
     let mut bootstrap = Bootstrap { members: BTreeMap::new(), served: None };
     for (url, report) in &survey.reports {
         let MemberStage::Empty { id, has_served, is_fetching: false } = report.stage else {

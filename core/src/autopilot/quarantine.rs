@@ -73,7 +73,7 @@ pub struct CopyLabel {
     /// Whether the cluster has had the alarm for the writes that it has lost.
     pub is_reported: bool,
     /// The id under which a member with damaged files has rejoined, if the cluster
-    /// [continued their history](crate::startup::StartMachine::known_owner).
+    /// [continued their history](crate::startup::StateSource::Join).
     pub rejoined: Option<NodeId>,
 }
 

@@ -1,9 +1,7 @@
 //! New or wiped? A member with an empty directory may have lost votes and entries that others count on. Only
-//! its peers can tell, and any one of them may lag behind. [`Evidence::past`] is the rule; the autopilot's
-//! reports and etcd's member lists are its inputs.
+//! its peers can tell, and any one of them may lag behind. So one voice makes it wiped, and it is new only by the word of all.
 
 use super::awaits_first_start;
-use crate::autopilot::Survey;
 use crate::members::{Cluster, Member};
 use crate::types::{Index, NodeId, Term};
 use alloc::collections::BTreeSet;
@@ -11,71 +9,14 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// What the peers have told a member with an empty directory.
-#[derive(Debug, Default)]
-pub(crate) struct Evidence {
-    /// A cluster lists the id that this very directory has drawn.
-    has_unused_id: bool,
-    /// A cluster may have counted on a member at its URL.
-    may_have_run: bool,
-    /// The peers that could know otherwise, and have not answered.
-    missing: Vec<String>,
-}
-
 /// The past of a member with an empty directory.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Past {
-    New,
+pub(super) enum Past {
+    /// No vote that it may have lost is in a later term than this.
+    New(Term),
     Wiped,
     /// It depends on these peers.
     Unknown(Vec<String>),
-}
-
-impl Evidence {
-    /// One voice makes a member wiped. It is new only by proof, or by the word of all.
-    pub(crate) fn past(self) -> Past {
-        match self {
-            Evidence { has_unused_id: true, .. } => Past::New,
-            Evidence { may_have_run: true, .. } => Past::Wiped,
-            Evidence { missing, .. } if missing.is_empty() => Past::New,
-            Evidence { missing, .. } => Past::Unknown(missing),
-        }
-    }
-
-    /// From the autopilots' reports.
-    pub(crate) fn of_survey(survey: &Survey, has_unused_id: bool) -> Evidence {
-        let silent = survey.own().declared.iter().filter(|url| !survey.reports.contains_key(*url));
-        let missing = silent.filter(|_| !mutant!(SilenceMeansNew)).cloned().collect();
-        Evidence { has_unused_id, may_have_run: survey.running().next().is_some(), missing }
-    }
-
-    /// From the member's entry in the first list that it gets. As in etcd, nobody is waited for.
-    pub(super) fn of_entry(entry: Option<&Member>) -> Evidence {
-        Evidence { may_have_run: entry.is_some_and(has_served), ..Evidence::default() }
-    }
-
-    /// From the member lists of all peers.
-    pub(super) fn of_reports(flags: &InitialFlags, peers: &[AskedPeer]) -> Evidence {
-        let lists = || flags.reports(peers).filter_map(|report| report.list.as_ref());
-        let me = || lists().flat_map(|list| &list.members).filter(|(_, it)| flags.is_me(it));
-        let votes = |(peer, _): &&AskedPeer| {
-            lists().next().is_none() || lists().any(|list| flags.may_vote(peer, list))
-        };
-        let voters = || peers.iter().filter(votes);
-        let missing = voters().filter_map(|peer| flags.why_missing(peer));
-        let missing: Vec<_> = missing.filter(|_| !mutant!(FoundsWithoutAnswers)).collect();
-        // Where the others are no majority, they cannot give their state. Then one of them is in every
-        // majority with this member, so it has not been alone in holding an entry.
-        let running = voters().filter_map(|(_, report)| report.as_ref()?.list.as_ref()).count();
-        let others_commit = missing.is_empty() && running * 2 > voters().count() + 1;
-        // A member votes and acknowledges entries before its client URLs are in the list.
-        let is_own_voter =
-            |(id, me): (&NodeId, &Member)| !me.learner && !awaits_first_start(*id, me);
-        let may_have_voted = flags.reports(peers).any(|report| flags.has_begun(report))
-            && (flags.mode == InitialMode::New || others_commit && me().any(is_own_voter));
-        let may_have_run = may_have_voted || me().any(|(_, me)| has_served(me));
-        Evidence { has_unused_id: false, may_have_run, missing }
-    }
 }
 
 /// What a member has in its log.
@@ -95,7 +36,7 @@ pub enum LogState {
 pub struct ListReport {
     /// `None` from etcd and from version 0.1.0, which answer only while they run.
     pub log: Option<LogState>,
-    /// Its cluster, if it runs.
+    /// Its cluster, if it runs. It is never empty.
     pub list: Option<Cluster>,
 }
 
@@ -146,13 +87,37 @@ impl InitialFlags {
         with_me.max_by_key(|(_, list)| list.members.values().filter(|it| has_served(it)).count())
     }
 
-    /// No vote that a new member may have lost is in a later term.
-    pub(super) fn highest_term(&self, peers: &[AskedPeer]) -> Term {
+    /// Judges the member lists of all peers.
+    pub(super) fn past(&self, peers: &[AskedPeer]) -> Past {
+        let lists = || self.reports(peers).filter_map(|report| report.list.as_ref());
+        let me = || lists().flat_map(|list| &list.members).filter(|(_, it)| self.is_me(it));
+        let votes = |(peer, _): &&AskedPeer| {
+            lists().next().is_none() || lists().any(|list| self.may_vote(peer, list))
+        };
+        let voters = || peers.iter().filter(votes);
+        let missing = voters().filter_map(|peer| self.why_missing(peer));
+        let missing: Vec<_> = missing.filter(|_| !mutant!(FoundsWithoutAnswers)).collect();
+        // Where the others are no majority, they cannot give their state. Then one of them is in every
+        // majority with this member, so it has not been alone in holding an entry.
+        let running = voters().filter_map(|(_, report)| report.as_ref()?.list.as_ref()).count();
+        let others_commit = missing.is_empty() && running * 2 > voters().count() + 1;
+        // A member votes and acknowledges entries before its client URLs are in the list.
+        let is_own_voter =
+            |(id, me): (&NodeId, &Member)| !me.learner && !awaits_first_start(*id, me);
+        let may_have_voted = self.reports(peers).any(|report| self.has_begun(report))
+            && (self.mode == InitialMode::New || others_commit && me().any(is_own_voter));
+        if may_have_voted || me().any(|(_, me)| has_served(me)) {
+            return Past::Wiped;
+        }
         let terms = self.reports(peers).filter_map(|report| match report.log {
             Some(LogState::Running { term, .. }) => Some(term),
             _ => None,
         });
-        terms.max().unwrap_or_default()
+        if missing.is_empty() {
+            Past::New(terms.max().unwrap_or_default())
+        } else {
+            Past::Unknown(missing)
+        }
     }
 
     fn reports<'a>(&self, peers: &'a [AskedPeer]) -> impl Iterator<Item = &'a ListReport> {

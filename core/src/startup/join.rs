@@ -86,13 +86,18 @@ impl<'a> PeerLists<'a> {
         all
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &'a Cluster> + Clone {
+    pub(super) fn all(&self) -> impl Iterator<Item = &'a Cluster> {
         self.lists.iter().map(|(_, list)| *list)
     }
 
     /// A list that has this id.
     pub(super) fn with(&self, id: NodeId) -> Option<&'a Cluster> {
         self.all().find(|it| it.members.contains_key(&id))
+    }
+
+    /// Whether a peer belongs to the cluster of this place.
+    pub(super) fn know(&self, place: Place) -> bool {
+        self.all().any(|it| it.id == place.cluster)
     }
 
     fn entries(&self, id: NodeId) -> impl Iterator<Item = &'a Member> {

@@ -1,20 +1,19 @@
-//! The start-up state machine: from what a directory holds, the flags and the peers' reports to a running
+//! How a member starts: from what a directory holds, the flags and the peers' reports to a running
 //! member or a refusal.
 //!
 //! ```text
 //!   inspect ─┬─ a member ─► read ─┬─ intact ────────────────────────────────────────────► run
-//!            │               ▲    ├─ etcd's files are newer ─► import ─► read
-//!            │               │    └─ damaged, removed ─┐
+//!            │               ▲    └─ damaged, removed ─┐
 //!            └─ nothing ─────┼─────────────────────────┴─► ask the peers ─► wait, or refuse
 //!                            └─── bootstrap, restore, or join ◄────┘
 //! ```
 //!
-//! The driver executes each [`StartAction`] durably and answers with a [`StartEvent`]. The process may be killed
-//! between any two actions: the [`StartStage`] on the disk tells the next start which files count.
+//! [`start`] decides, and its [`StartDriver`] does all the I/O. The process may be killed between any two calls: the
+//! [`StartStage`] on the disk tells the next start which files count.
 
-mod action;
 mod backoff;
 mod deference;
+mod driver;
 mod evidence;
 mod join;
 mod machine;
@@ -23,14 +22,14 @@ mod stage;
 #[cfg(test)]
 mod tests;
 
-pub use action::{
-    DirContents, FileDamage, FoundMember, StartAction, StartEvent, StartPhase, StartRefusal,
-    StateSource, TRANSITIONS, Transition,
+pub use driver::{
+    DirContents, FileDamage, FoundMember, OperatorRequests, StartDriver, StartRefusal, StartResult,
+    StateSource, Surveyed, Transition,
 };
+pub(crate) use evidence::has_served;
 pub use evidence::{AskedPeer, InitialFlags, InitialMode, ListReport, LogState, same_urls};
-pub(crate) use evidence::{Evidence, Past, has_served};
 pub use join::{Place, RejoinProposal, awaits_first_start, draw_id};
-pub use machine::{StartFlags, StartMachine};
+pub use machine::{StartFlags, start};
 pub use restore::{
     ArchivedCluster, ArchivedSpan, Backup, BackupListing, BackupPlace, RestorePoint, RestorePolicy,
     RestoreRequest, RestoreWait,

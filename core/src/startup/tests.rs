@@ -1,5 +1,6 @@
-//! Whole starts as tables: the flags, what the driver finds in turn, and what the machine does.
+//! Whole starts as tables: the flags, what the driver finds in turn, and what the start does.
 
+use super::evidence::Past;
 use super::*;
 use crate::autopilot::{Fence, MemberStage, QuarantineReason, Report, Running, Signs, Survey};
 use crate::members::{Cluster, Member};
@@ -7,12 +8,17 @@ use crate::rng::Rng;
 use crate::storage::disk::REPAIR_ADVICE;
 use crate::storage::wal::LogOwner;
 use crate::types::{Index, NodeId, Term};
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use core::fmt::Debug;
+use core::pin::pin;
+use core::task::{Context, Waker};
 
 const CLUSTER: u64 = 7;
 const ME: NodeId = NodeId(1);
+const SEED: u64 = 1;
 const DRAWN: Vacancy =
     Vacancy { id: NodeId(99), has_served: false, has_void_files: false, place: None };
 
@@ -43,6 +49,7 @@ fn cluster(words: &str, size: u64) -> Cluster {
         let (peer_urls, learner) = (vec![url(id)], is("learner", id));
         let id = match id {
             _ if is("drawn", id) => DRAWN.id,
+            _ if is("new", id) => draw_id(&mut Rng::new(SEED)),
             _ if is("founding", id) => draw_id(&mut Rng::new(77)),
             _ if is("successor", id) => NodeId(50),
             _ => NodeId(id),
@@ -111,7 +118,7 @@ pub(super) fn survey(members: &str) -> Survey {
     Survey { me: url(1), reports: reports.collect() }
 }
 
-fn directory(words: &str) -> StartEvent {
+fn directory(words: &str) -> (StartStage, DirContents, u64) {
     let has_void_files = has(words, "void");
     let stage = match words {
         _ if has(words, "repairing") => StartStage::Repairing,
@@ -132,56 +139,161 @@ fn directory(words: &str) -> StartEvent {
         _ if has(words, "remnants") => DirContents::Remnants,
         _ => DirContents::Empty,
     };
-    StartEvent::Inspected { stage, contents, now: if has(words, "late") { 111 } else { 110 } }
+    (stage, contents, if has(words, "late") { 111 } else { 110 })
 }
 
-fn answer(action: &StartAction, words: &str, has_autopilot: bool) -> StartEvent {
-    match (action, words) {
-        (_, "fails") => StartEvent::Failed(String::new()),
-        (_, "damaged") => StartEvent::Damaged(FileDamage {
-            cause: "a bad sector".into(),
-            advises_repair: true,
-            owner: Some(LogOwner { cluster: CLUSTER, id: ME, commit: Index(4) }),
-        }),
-        (StartAction::Inspect, _) => directory(words),
-        (StartAction::Read, "etcd's") => StartEvent::NeedsImport,
-        (StartAction::Read, _) => StartEvent::Intact(FoundMember {
-            id: ME,
-            is_corrupt: words == "corrupt",
-            is_removed: words == "removed",
-            is_sole_voter: words == "sole",
-            has_empty_log: has(words, "blank"),
-        }),
-        (StartAction::Ask, _) if has_autopilot => StartEvent::Surveyed {
-            survey: survey(words),
-            has_listened: true,
-            elections: 0,
-            signs: Signs::default(),
-        },
-        (StartAction::Ask, _) => StartEvent::Reports(reports(words)),
-        (StartAction::Enroll, _) => StartEvent::Enrolled(ME, cluster(words, 3).members.remove(&ME)),
-        (StartAction::CheckArchive, _) => {
-            let cluster = ArchivedCluster {
-                span: Some(ArchivedSpan::default()),
-                ..ArchivedCluster::default()
-            };
-            let own = Vec::from_iter((words == "data").then_some(cluster));
-            StartEvent::Archive(BackupListing {
-                own,
-                source: Ok(None),
-                time: core::time::Duration::MAX,
-            })
-        }
-        _ => panic!("{action:?} finds nothing"),
+/// Expects the calls of a line in a table, and answers with what that says.
+struct ScriptedDriver<'a> {
+    line: &'a str,
+    steps: VecDeque<(&'a str, &'a str)>,
+    /// Whether the member has listened, at each announcement of its files.
+    listens: Vec<bool>,
+}
+
+/// The line has no further step.
+struct EndOfLine;
+
+impl<'a> ScriptedDriver<'a> {
+    /// Returns what the call finds.
+    fn call(&mut self, name: &str) -> Result<&'a str, EndOfLine> {
+        let (expected, words) = self.steps.pop_front().ok_or(EndOfLine)?;
+        assert_eq!(name, expected, "{} steps before the end of {}", self.steps.len(), self.line);
+        Ok(words)
+    }
+
+    /// The table has a part of the call's argument, or says that it fails.
+    fn call_with(&mut self, name: &str, argument: impl Debug) -> Result<(), EndOfLine> {
+        let (words, text) = (self.call(name)?, format!("{argument:?}"));
+        assert!(words == "fails" || text.contains(words), "{text}: {}", self.line);
+        assert!(!text.contains(REPAIR_ADVICE), "{text}: {}", self.line);
+        if words == "fails" { Err(EndOfLine) } else { Ok(()) }
     }
 }
 
-fn advises_repair(action: &StartAction) -> bool {
-    matches!(action, StartAction::Refuse(StartRefusal::Damaged(it)) if it.advises_repair)
-        || format!("{action:?}").contains(REPAIR_ADVICE)
+impl StartDriver for &mut ScriptedDriver<'_> {
+    type Failure = EndOfLine;
+    type Files = ();
+    type Member = ();
+
+    async fn inspect(&mut self) -> StartResult<Self, (StartStage, DirContents, u64)> {
+        self.call("inspect").map(directory)
+    }
+
+    async fn read(&mut self) -> StartResult<Self, Result<FoundMember, FileDamage>> {
+        Ok(match self.call("read")? {
+            "damaged" => Err(FileDamage {
+                cause: "a bad sector".into(),
+                advises_repair: true,
+                owner: Some(LogOwner { cluster: CLUSTER, id: ME, commit: Index(4) }),
+            }),
+            words => Ok(FoundMember {
+                id: ME,
+                is_corrupt: words == "corrupt",
+                is_removed: words == "removed",
+                is_sole_voter: words == "sole",
+                has_empty_log: words == "blank",
+            }),
+        })
+    }
+
+    fn record(&mut self, stage: StartStage) -> StartResult<Self> {
+        self.call_with(if stage == StartStage::Settled { "settle" } else { "record" }, stage)
+    }
+
+    async fn quarantine(&mut self, reason: Option<QuarantineReason>) -> StartResult<Self> {
+        self.call_with("quarantine", reason)
+    }
+
+    fn unquarantine(&mut self, copy: Option<u32>) -> StartResult<Self> {
+        self.call_with("unquarantine", copy)
+    }
+
+    fn discard(&mut self) -> StartResult<Self> {
+        self.call_with("discard", ())
+    }
+
+    async fn make_room(&mut self, _: &[&Cluster]) {}
+
+    async fn fetch(&mut self, source: StateSource) -> Result<(), String> {
+        let name = match source {
+            StateSource::Bootstrap { backup: None, .. } => "bootstrap",
+            StateSource::Bootstrap { .. } => "restore",
+            StateSource::Join { .. } => "join",
+        };
+        self.call_with(name, source).map_err(|_| String::new())
+    }
+
+    async fn recover(&mut self, _: NodeId, _: u64) -> StartResult<Self> {
+        self.call_with("recover", ())
+    }
+
+    async fn install(&mut self, (): ()) -> StartResult<Self> {
+        self.call_with("install", ())
+    }
+
+    async fn enroll(&mut self) -> StartResult<Self, (NodeId, Option<Member>)> {
+        Ok((ME, cluster(self.call("enroll")?, 3).members.remove(&ME)))
+    }
+
+    async fn ask_members(&mut self, _: bool) -> StartResult<Self, Vec<AskedPeer>> {
+        Some(self.call("ask")?).filter(|it| !it.is_empty()).map(reports).ok_or(EndOfLine)
+    }
+
+    async fn survey(&mut self, _: &mut OperatorRequests) -> StartResult<Self, Surveyed> {
+        let survey =
+            Some(self.call("ask")?).filter(|it| !it.is_empty()).map(survey).ok_or(EndOfLine)?;
+        Ok(Surveyed { survey, has_listened: true, elections: 0, signs: Signs::default() })
+    }
+
+    async fn list_backups(&mut self) -> Result<BackupListing, RestoreWait> {
+        let own = match self.call("check-archive") {
+            Ok("data") => vec![ArchivedCluster {
+                span: Some(ArchivedSpan::default()),
+                ..ArchivedCluster::default()
+            }],
+            Ok("none") => Vec::new(),
+            _ => return Err(RestoreWait::Unreadable(BackupPlace::Own, String::new())),
+        };
+        Ok(BackupListing { own, source: Ok(None), time: core::time::Duration::MAX })
+    }
+
+    async fn propose(&mut self, proposal: RejoinProposal) -> Result<(), String> {
+        self.call_with("propose", proposal).map_err(|_| String::new())
+    }
+
+    async fn announce(&mut self, _: Option<MemberStage>) {}
+
+    async fn announce_member(&mut self, listens: bool) {
+        self.listens.push(listens);
+    }
+
+    fn withdraw(&mut self, _: bool) {}
+
+    fn warn(&mut self, text: &'static str, field: Option<(&'static str, &str)>) {
+        assert!(!format!("{text} {field:?}").contains(REPAIR_ADVICE), "{}", self.line);
+    }
+
+    async fn wait(&mut self, reason: String) {
+        let _ = self.call_with("wait", reason);
+    }
+
+    async fn wait_for_all(&mut self, missing: String) {
+        self.wait(missing).await;
+    }
+
+    fn run(self, voted_until: Term) -> StartResult<Self> {
+        self.call_with("run", voted_until)
+    }
+
+    fn refuse(self, why: StartRefusal) -> EndOfLine {
+        let _ = self.call_with("refuse", why);
+        EndOfLine
+    }
 }
 
-fn new_machine(flags: &str) -> StartMachine {
+/// Checks a line of the form `FLAGS | CALL(WHAT IT FINDS), ...`, which leaves out warnings and announcements.
+fn play(line: &str) -> ScriptedDriver<'_> {
+    let (flags, steps) = line.split_once('|').expect("two columns");
     let flags = StartFlags {
         initial: initial(flags, 3),
         has_autopilot: has(flags, "autopilot"),
@@ -190,47 +302,17 @@ fn new_machine(flags: &str) -> StartMachine {
         may_bootstrap_alone: false,
         restore: RestorePolicy { may_restore: has(flags, "restore"), ..RestorePolicy::default() },
     };
-    StartMachine::new(flags, 1)
+    let steps = steps.split(',').map(|step| step.trim().trim_end_matches(')'));
+    let steps = steps.map(|step| step.split_once('(').unwrap_or((step, ""))).collect();
+    let mut driver = ScriptedDriver { line, steps, listens: Vec::new() };
+    let context = &mut Context::from_waker(Waker::noop());
+    assert!(pin!(start(&mut driver, flags, SEED)).poll(context).is_ready());
+    assert_eq!(driver.steps, [], "{line}");
+    driver
 }
 
-/// Checks lines of the form `FLAGS | ACTION(WHAT IT FINDS), ...`, which leave out warnings and announcements.
 fn check(table: &str) {
-    for line in table.trim().replace(",\n", ",").lines() {
-        let (flags, steps) = line.split_once('|').expect("two columns");
-        let has_autopilot = has(flags, "autopilot");
-        let (mut machine, mut event) = (new_machine(flags), StartEvent::Done);
-        for step in steps.split(',').map(|step| step.trim().trim_end_matches(')')) {
-            let (name, words) = step.split_once('(').unwrap_or((step, ""));
-            let (_, mut action) = machine.step(core::mem::replace(&mut event, StartEvent::Done));
-            while matches!(
-                action,
-                StartAction::Warn(..)
-                    | StartAction::AnnounceMember { .. }
-                    | StartAction::Announce(_)
-                    | StartAction::Withdraw(_)
-            ) {
-                assert!(!advises_repair(&action), "{action:?}: {line}");
-                (_, action) = machine.step(StartEvent::Done);
-            }
-            assert!(name == "refuse" || !advises_repair(&action), "{action:?}: {line}");
-            assert_eq!(action.name(), name, "{line}");
-            if ["known", "unknown"].contains(&words) {
-                assert_eq!(machine.known_owner().is_some(), words == "known", "{line}");
-            } else if matches!(
-                action,
-                StartAction::Run(_)
-                    | StartAction::Refuse(_)
-                    | StartAction::Quarantine(_)
-                    | StartAction::Propose(_)
-                    | StartAction::Record(_)
-                    | StartAction::Wait(_)
-            ) {
-                assert!(format!("{action:?}").contains(words), "{action:?}: {line}");
-            } else if !words.is_empty() {
-                event = answer(&action, words, has_autopilot);
-            }
-        }
-    }
+    table.trim().replace(",\n", ",").lines().for_each(|line| drop(play(line)));
 }
 
 #[test]
@@ -239,8 +321,6 @@ fn with_etcds_flags_a_member_starts_as_etcd_does() {
         "
         new      | inspect(member), read(intact), run
         new      | inspect(member), read(corrupt), run
-        new      | inspect(member), read(etcd's), import, read(intact), run
-        new      | inspect(member), read(etcd's), import, read(etcd's), refuse(Damaged)
         new      | inspect(member), read(damaged), refuse(Damaged)
         new      | inspect(member), read(damaged), refuse(a bad sector)
         new      | inspect(member), read(damaged), refuse(advises_repair: true)
@@ -250,6 +330,7 @@ fn with_etcds_flags_a_member_starts_as_etcd_does() {
         existing | inspect(empty), enroll(served1), refuse(Wiped)
         force    | inspect(member), read(intact), run
         force    | inspect(member), read(removed), refuse(Removed)
+        force    | inspect(member), read(blank), refuse(NothingToForce)
         force    | inspect(empty), refuse(NothingToForce)
         ",
     );
@@ -259,46 +340,39 @@ fn with_etcds_flags_a_member_starts_as_etcd_does() {
 fn only_an_ordinary_start_listens_before_its_first_survey() {
     for (inspections, listens) in [
         ("member", true),
-        ("member+consent+late member", true),
-        ("member+consent member", false),
-        ("member+consent+copy member", false),
+        ("member+consent+late), settle, inspect(member", true),
+        ("member+consent), settle, inspect(member", false),
+        ("member+consent+copy), settle, inspect(member", false),
         ("member+contradicted", false),
     ] {
-        let (mut machine, mut event) = (new_machine("autopilot"), StartEvent::Done);
-        let mut found = inspections.split(' ').map(directory);
-        let announcement = loop {
-            event = match machine.step(event).1 {
-                StartAction::Inspect => found.next().expect("the table has each inspection"),
-                StartAction::Read => answer(&StartAction::Read, "intact", true),
-                StartAction::Record(_) | StartAction::Warn(..) => StartEvent::Done,
-                action => break action,
-            };
-        };
-        assert_eq!(announcement, StartAction::AnnounceMember { listens }, "{inspections}");
+        let line = format!("autopilot | inspect({inspections}), read(intact), ask");
+        assert_eq!(play(&line).listens, [listens], "{inspections}");
     }
 }
 
 #[test]
 fn a_cluster_knows_damaged_files_only_if_their_member_has_served_in_it() {
-    let (begin, end) = ("inspect(member), read(damaged)", "record, quarantine");
-    let removes =
-        format!("{begin}, ask(served1 served1), {end}, record, ask(served1 served1), propose");
+    let (begin, end) = ("inspect(member), read(damaged)", "record, quarantine, record");
+    let removes = format!("{begin}, ask(served1 served1), {end}, propose");
+    let (known, unknown) = ("join(heir_of: Some)", "join(heir_of: None)");
+    let (added, surveyed) = ("ask(new1 new1)", "ask(empty new1 new1)");
     check(&format!(
         "
-        repair    | {begin}, ask(led+served1 led+served1), {end}(known)
-        repair    | {removes}, ask(removed1 removed1), propose(known)
-        repair    | {removes}, ask(led led), propose(unknown)
-        repair    | {removes}, ask(served1 silent), wait, ask(removed1 removed1), propose(unknown)
-        repair    | {removes}, ask(removed1+without3 silent), wait(unknown)
-        repair    | {begin}, ask(led led), {end}(unknown)
-        repair    | {begin}, ask(led+served1 silent), wait, ask(led led), {end}(unknown)
-        repair    | {begin}, ask(led+served1 led), {end}(unknown)
-        repair    | {begin}, ask(drawn1+served1 drawn1+served1), {end}(unknown)
-        repair    | inspect(member), read(corrupt), ask(led+served1 led+served1), {end}(unknown)
-        autopilot | {begin}, ask(damaged led+served1 led+served1), {end}(known)
-        autopilot | {begin}, ask(damaged led led), {end}(unknown)
-        autopilot | {begin}, ask(damaged led+removed1 led+removed1), {end}(unknown)
-        autopilot | {begin}, ask(damaged led+served1+foreign led+served1+foreign), {end}(unknown)
+        repair    | {removes}, {added}, {known}
+        repair    | {removes}, ask(removed1 removed1), propose, {added}, {known}
+        repair    | {removes}, ask(led led), propose, wait, {added}, {unknown}
+        repair    | {removes}, ask(served1 silent), wait, ask(removed1 removed1), propose, {added}, {unknown}
+        repair    | {removes}, ask(removed1+without3 silent), wait, {added}, {unknown}
+        repair    | {begin}, ask(led led), {end}, propose, {added}, {unknown}
+        repair    | {begin}, ask(led+served1 silent), wait, ask(led led), {end}, propose, {added}, {unknown}
+        repair    | {begin}, ask(led+served1 led), {end}, propose, {added}, {unknown}
+        repair    | {begin}, ask(drawn1+served1 drawn1+served1), {end}, propose, {added}, {unknown}
+        repair    | inspect(member), read(corrupt), ask(led+served1 led+served1), {end}, propose, {added}, {unknown}
+        autopilot | {begin}, ask(damaged led+served1 led+served1), {end}, {surveyed}, {known}
+        autopilot | {begin}, ask(damaged led led), {end}, {surveyed}, {unknown}
+        autopilot | {begin}, ask(damaged led+removed1 led+removed1), {end}, {surveyed}, {unknown}
+        autopilot | {begin}, ask(damaged led+served1+foreign led+served1+foreign), {end},
+                    ask(empty new1+foreign new1+foreign), {unknown}
         "
     ));
 }
@@ -309,13 +383,13 @@ fn a_repair_replaces_files_once_and_only_when_the_others_are_a_quorum() {
     check(&format!("
         repair      | inspect(empty), ask(empty silent), wait, ask(empty campaigned), enroll(listed),
                       read(intact), run(4)
-        repair      | inspect(empty), ask(led silent), ask(led led), record, ask(led led), propose(Remove)
+        repair      | inspect(empty), ask(led silent), ask(led led), record, propose(Remove)
         repair      | inspect(remnants), ask(empty empty), wait
         repair      | inspect(member), read(damaged), ask(led silent), wait, ask(led led), record, quarantine(Damaged)
         repair      | inspect(member), read(corrupt), ask(led led), record, quarantine
         repair      | {joins}(fails), wait, ask(drawn1 led), join, record, install, settle, read(damaged), refuse(Damaged)
         repair      | {joins}, record, install, settle, read(corrupt), run
-        repair      | inspect(member), read(etcd's), import(damaged), ask(etcd etcd), record, quarantine
+        repair      | inspect(member), read(damaged), ask(etcd etcd), record, quarantine
         repair      | inspect(repairing), ask(without1 silent), wait, ask(without1 without1), refuse(NotListed)
         repair lone | inspect(member), read(damaged), refuse(NoPeers)
         new         | inspect(rejoining void member), refuse(RepairUnfinished)
@@ -328,9 +402,9 @@ fn a_lost_member_has_its_id_replaced_in_its_role_also_after_a_kill() {
     check(&format!("
         repair    | {resumes}(led led), propose(Remove), ask(led led), propose(Remove), wait, ask(without1 silent), wait,
                     ask(without1 without1), propose(AddVoter), ask(without1 drawn1), join
-        repair    | inspect(remnants), ask(learner1 learner1), record, quarantine, record, ask(learner1 learner1),
+        repair    | inspect(remnants), ask(learner1 learner1), record, quarantine, record,
                     propose(Remove), ask(without1 without1), propose(AddLearner)
-        repair    | {resumes}(drawn1+served1 drawn1), record, ask(drawn1+served1 drawn1), propose(Remove)
+        repair    | {resumes}(drawn1+served1 drawn1), record, propose(Remove)
         repair    | {resumes}(foreign+without1 foreign+without1), refuse(NotListed)
         autopilot | {plain}(empty etcd etcd), record(Place), propose(Remove), ask
         autopilot | {plain}(empty etcd+learner1 etcd+learner1), record(is_learner: true), propose(Remove)
@@ -344,7 +418,7 @@ fn a_lost_member_has_its_id_replaced_in_its_role_also_after_a_kill() {
 fn a_repair_waits_for_another_member_at_its_url_until_that_leads_to_itself() {
     check("
         repair | inspect(remnants), ask(led led / led), wait(give up), ask(led led), wait(give up),
-                 ask(led led / repairing), record, quarantine, record, ask(led led / led), wait(give up),
+                 ask(led led / repairing), record, quarantine, record, propose, ask(led led / led), wait(give up),
                  ask(led led / repairing), propose
         ");
 }
@@ -374,7 +448,6 @@ fn a_member_with_an_empty_log_keeps_its_id_while_a_cluster_may_want_it() {
         {begin}), ask(empty empty empty), record(has_served: true), quarantine(Removed), record, ask
         {begin}), ask(empty served1 silent), record, quarantine
         autopilot | inspect(contradicted member), read(blank), ask(empty led led), record, quarantine
-        force     | inspect(member), read(blank), refuse(NothingToForce)
         {begin}), ask(empty removed1 silent), record, quarantine
         {begin}), ask(empty led+without1 led+without1), record, quarantine
         "));
@@ -388,8 +461,8 @@ fn a_record_does_not_outlast_the_files_that_it_is_about() {
         new       | inspect(vacant void member), settle, inspect(member), read(intact), run
         existing  | inspect(vacant), settle, inspect(empty), enroll
         new       | inspect(rejoining member), read(intact), settle, run
-        autopilot | inspect(contradicted etcd's), settle, inspect(etcd's), read(etcd's), import
-        autopilot | inspect(vacant void etcd's), settle, inspect(etcd's), read(etcd's), import
+        autopilot | inspect(contradicted etcd's), settle, inspect(etcd's), read(intact), ask
+        autopilot | inspect(vacant void etcd's), settle, inspect(etcd's), read(intact), ask
         ",
     );
 }
@@ -529,8 +602,8 @@ fn an_empty_member_is_new_only_if_no_entry_can_depend_on_it() {
     ] {
         let reports = reports(peers);
         let flags = initial(mode, reports.len() as u64 + 1);
-        let found = match Evidence::of_reports(&flags, &reports).past() {
-            Past::New => format!("new after term {}", flags.highest_term(&reports).0),
+        let found = match flags.past(&reports) {
+            Past::New(term) => format!("new after term {}", term.0),
             Past::Wiped => String::from("wiped"),
             Past::Unknown(missing) => missing.join(", "),
         };

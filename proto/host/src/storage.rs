@@ -147,7 +147,7 @@ pub trait StartRecord {
 
 /// The points at which a simulated machine can lose its power between two disk operations.
 pub trait Failpoints {
-    /// Called before each action of a start, which an error ends.
+    /// Called between the steps of a start, which an error ends.
     fn before_transition(&mut self, transition: Transition) -> Result<(), DiskFailure>;
 }
 

@@ -1,13 +1,21 @@
-//! Hosts on which the start-up machine and the autopilot decide in rounds. In place of raft, a majority of voters
+//! Hosts on which starts and the autopilot decide in rounds. In place of raft, a majority of voters
 //! that run has a leader, whose state all share at once.
 
 use super::*;
 use crate::startup::{
-    ArchivedCluster, BackupListing, BackupPlace, DirContents, FoundMember, InitialFlags,
-    InitialMode, RestorePolicy, RestoreRequest, RestoreWait, StartAction, StartEvent, StartFlags,
-    StartMachine, StartStage, StateSource, Vacancy,
+    ArchivedCluster, AskedPeer, BackupListing, BackupPlace, DirContents, FileDamage, FoundMember,
+    InitialFlags, InitialMode, OperatorRequests, RejoinProposal, RestorePolicy, RestoreRequest,
+    RestoreWait, StartDriver, StartFlags, StartRefusal, StartResult, StartStage, StateSource,
+    Surveyed, Vacancy, start,
 };
+use crate::storage::state::Checkpoint;
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::rc::Rc;
+use core::cell::{RefCell, RefMut};
+use core::convert::Infallible;
+use core::pin::Pin;
+use core::task::{Context, Poll, Waker};
 
 /// Enough for a cluster to change all its members. Time stands still, so no patience ends a wait.
 const ROUNDS: usize = 25;
@@ -21,11 +29,18 @@ struct ModelDirectory {
 struct ModelProcess {
     report: Report,
     /// `None` once the member runs.
-    start: Option<StartMachine>,
+    start: Option<ModelStart>,
+    is_move_confirmed: bool,
     has_listened: bool,
     is_sick: bool,
     is_draining: bool,
     activity: String,
+}
+
+struct ModelStart {
+    steps: Pin<Box<dyn Future<Output = Result<(), Infallible>>>>,
+    /// Its driver has the hosts during a step.
+    hosts: Rc<RefCell<ModelHosts>>,
 }
 
 /// Hosts by their URLs, and what surrounds them.
@@ -147,9 +162,13 @@ impl ModelHosts {
             restore: self.restore.clone(),
         };
         self.starts += 1;
+        let hosts = Rc::default();
+        let driver = ModelDriver { hosts: Rc::clone(&hosts), at: url.clone() };
+        let steps = Box::pin(start(driver, flags, self.starts));
         let process = ModelProcess {
             report: Report { declared: self.peers.clone(), stage: MemberStage::Damaged },
-            start: Some(StartMachine::new(flags, self.starts)),
+            start: Some(ModelStart { steps, hosts }),
+            is_move_confirmed: false,
             has_listened: false,
             is_sick: false,
             is_draining: false,
@@ -171,7 +190,7 @@ impl ModelHosts {
         let survey = self.survey(at);
         if let Wait::Confirmation(urls) = self.signs(at).wait_for_leader(&survey) {
             for url in urls {
-                self.process(&url).start.as_mut().expect("it waits").confirm_move();
+                self.process(&url).is_move_confirmed = true;
             }
         } else {
             let best = self.signs(at).best_survivor(&survey).expect("the majority is lost");
@@ -182,7 +201,7 @@ impl ModelHosts {
     fn round(&mut self) {
         for at in Vec::from_iter(self.processes.keys().cloned()) {
             let activity = match self.process(&at).start.take() {
-                Some(machine) => self.continue_start(&at, machine),
+                Some(start) => self.continue_start(&at, start),
                 None if self.process(&at).report.stage == MemberStage::Recovering => continue,
                 None => self.run(&at).map(|wait| wait.to_string()),
             };
@@ -229,87 +248,15 @@ impl ModelHosts {
     }
 
     /// Returns what the start waits for, unless it has ended.
-    fn continue_start(&mut self, at: &str, mut machine: StartMachine) -> Option<String> {
-        let (mut event, mut fetched) = (StartEvent::Done, None);
-        loop {
-            match machine.step(core::mem::replace(&mut event, StartEvent::Done)).1 {
-                StartAction::Inspect => {
-                    let ModelDirectory { stage, member } = self.directory(at).clone();
-                    let contents = member.map_or(DirContents::Empty, |_| DirContents::Member);
-                    event = StartEvent::Inspected {
-                        stage: stage.unwrap_or(StartStage::Settled),
-                        contents,
-                        now: 1,
-                    };
-                }
-                StartAction::Read => {
-                    let member = self.member(at).clone();
-                    let is_sole_voter = member.cluster.voters().map(|(id, _)| id).eq([member.id]);
-                    event = StartEvent::Intact(FoundMember {
-                        id: member.id,
-                        is_sole_voter,
-                        ..FoundMember::default()
-                    });
-                    self.process(at).report.stage = MemberStage::Running(member);
-                }
-                StartAction::Ask => {
-                    let has_listened = self.process(at).has_listened;
-                    event = StartEvent::Surveyed {
-                        survey: self.survey(at),
-                        has_listened,
-                        elections: 0,
-                        signs: self.signs(at),
-                    };
-                }
-                StartAction::CheckArchive => event = StartEvent::Archive(self.listing()),
-                StartAction::Fetch(source) => match self.fetch(at, source) {
-                    Ok(member) => fetched = Some(member),
-                    Err(wait) => event = StartEvent::Failed(wait.to_string()),
-                },
-                StartAction::Install => self.directory(at).member = fetched.take(),
-                StartAction::Record(stage) => self.directory(at).stage = Some(stage),
-                StartAction::Quarantine(_) => self.directory(at).member = None,
-                StartAction::Announce(Some(stage)) => self.process(at).report.stage = stage,
-                StartAction::AnnounceMember { .. }
-                | StartAction::Announce(None)
-                | StartAction::Withdraw(_)
-                | StartAction::Warn(..) => {}
-                StartAction::Wait(reason) => {
-                    let process = self.process(at);
-                    (process.start, process.has_listened) = (Some(machine), true);
-                    return Some(reason);
-                }
-                StartAction::Run(_) => return None,
-                other => panic!("{at} is told to {other:?}"),
-            }
-        }
-    }
-
-    fn listing(&self) -> BackupListing {
-        let source = match self.is_unmounted {
-            true => Err(RestoreWait::Unreadable(BackupPlace::Source, "mount it".into())),
-            false => Ok(Some(self.archive.clone())),
-        };
-        BackupListing { own: self.archive.clone(), source, time: Duration::from_secs(3600) }
-    }
-
-    fn fetch(&mut self, at: &str, source: StateSource) -> Result<Running, RestoreWait> {
-        let mut state = empty_state();
-        let member = |id, cluster| Running { id, cluster, ..Running::default() };
-        let (id, cluster, members) = match source {
-            StateSource::Join { id, cluster, .. } => return Ok(member(id, cluster)),
-            StateSource::Bootstrap { id, cluster, members } => (id, cluster, members),
-            StateSource::Restore { id, cluster, members, backup } => {
-                backup.verify(&state.cluster, &self.peers)?;
-                (id, cluster, members)
-            }
-            StateSource::Recover { id, cluster } => {
-                state.cluster = self.member(at).cluster.clone().into();
-                Descent::Recovery.record(&mut state);
-                (id, cluster, successor(id, at))
-            }
-        };
-        Ok(member(id, Cluster::clone(&first_state(&state, cluster, members).1.cluster)))
+    fn continue_start(&mut self, at: &str, mut start: ModelStart) -> Option<String> {
+        start.hosts.replace(core::mem::take(self));
+        let polled = start.steps.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        *self = start.hosts.take();
+        polled.is_pending().then(|| {
+            let process = self.process(at);
+            (process.start, process.has_listened) = (Some(start), true);
+            process.activity.clone()
+        })
     }
 
     /// Gives a member the newest state of its cluster if that has a quorum. The first voter leads.
@@ -400,5 +347,164 @@ impl ModelHosts {
 
     fn process(&mut self, at: &str) -> &mut ModelProcess {
         self.processes.get_mut(at).expect("it was started")
+    }
+}
+
+/// The driver of a host's start. A wait ends its round.
+struct ModelDriver {
+    hosts: Rc<RefCell<ModelHosts>>,
+    at: String,
+}
+
+impl ModelDriver {
+    fn directory(&self) -> RefMut<'_, ModelDirectory> {
+        RefMut::map(self.hosts.borrow_mut(), |it| it.directory(&self.at))
+    }
+
+    fn process(&self) -> RefMut<'_, ModelProcess> {
+        RefMut::map(self.hosts.borrow_mut(), |it| it.process(&self.at))
+    }
+}
+
+fn first_member(id: NodeId, state: &Checkpoint) -> Running {
+    Running { id, cluster: Cluster::clone(&state.cluster), ..Running::default() }
+}
+
+impl StartDriver for ModelDriver {
+    type Failure = Infallible;
+    type Files = Running;
+    type Member = ();
+
+    async fn inspect(&mut self) -> StartResult<Self, (StartStage, DirContents, u64)> {
+        let ModelDirectory { stage, member } = self.directory().clone();
+        Ok((
+            stage.unwrap_or_default(),
+            member.map_or(DirContents::Empty, |_| DirContents::Member),
+            1,
+        ))
+    }
+
+    async fn read(&mut self) -> StartResult<Self, Result<FoundMember, FileDamage>> {
+        let member = self.directory().member.clone().expect("it has a state");
+        let (id, is_sole_voter) =
+            (member.id, member.cluster.voters().map(|(id, _)| id).eq([member.id]));
+        self.process().report.stage = MemberStage::Running(member);
+        Ok(Ok(FoundMember { id, is_sole_voter, ..FoundMember::default() }))
+    }
+
+    fn record(&mut self, stage: StartStage) -> StartResult<Self> {
+        self.directory().stage = Some(stage);
+        Ok(())
+    }
+
+    async fn quarantine(&mut self, _: Option<QuarantineReason>) -> StartResult<Self> {
+        self.directory().member = None;
+        Ok(())
+    }
+
+    async fn fetch(&mut self, source: StateSource) -> Result<Running, String> {
+        match source {
+            StateSource::Join { id, cluster, .. } => {
+                Ok(Running { id, cluster, ..Running::default() })
+            }
+            StateSource::Bootstrap { id, cluster, members, backup } => {
+                let state = empty_state();
+                if let Some(backup) = backup {
+                    backup
+                        .verify(&state.cluster, &self.hosts.borrow().peers)
+                        .map_err(|it| it.to_string())?;
+                }
+                Ok(first_member(id, &first_state(&state, cluster, members).1))
+            }
+        }
+    }
+
+    async fn recover(&mut self, id: NodeId, cluster: u64) -> StartResult<Self, Running> {
+        let mut state = empty_state();
+        state.cluster = self.hosts.borrow_mut().member(&self.at).cluster.clone().into();
+        Descent::Recovery.record(&mut state);
+        Ok(first_member(id, &first_state(&state, cluster, successor(id, &self.at)).1))
+    }
+
+    async fn install(&mut self, member: Running) -> StartResult<Self> {
+        self.directory().member = Some(member);
+        Ok(())
+    }
+
+    async fn survey(&mut self, requests: &mut OperatorRequests) -> StartResult<Self, Surveyed> {
+        requests.move_here |= core::mem::take(&mut self.process().is_move_confirmed);
+        let has_listened = self.process().has_listened;
+        let hosts = self.hosts.borrow();
+        Ok(Surveyed {
+            survey: hosts.survey(&self.at),
+            has_listened,
+            elections: 0,
+            signs: hosts.signs(&self.at),
+        })
+    }
+
+    async fn list_backups(&mut self) -> Result<BackupListing, RestoreWait> {
+        let hosts = self.hosts.borrow();
+        let source = match hosts.is_unmounted {
+            true => Err(RestoreWait::Unreadable(BackupPlace::Source, "mount it".into())),
+            false => Ok(Some(hosts.archive.clone())),
+        };
+        Ok(BackupListing { own: hosts.archive.clone(), source, time: Duration::from_secs(3600) })
+    }
+
+    async fn announce(&mut self, stage: Option<MemberStage>) {
+        if let Some(stage) = stage {
+            self.process().report.stage = stage;
+        }
+    }
+
+    async fn wait(&mut self, reason: String) {
+        self.process().activity = reason;
+        let mut has_waited = false;
+        let pause = |_: &mut Context<'_>| match core::mem::replace(&mut has_waited, true) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        };
+        core::future::poll_fn(pause).await;
+    }
+
+    fn run(self, _: Term) -> StartResult<Self> {
+        Ok(())
+    }
+
+    async fn make_room(&mut self, _: &[&Cluster]) {}
+
+    async fn announce_member(&mut self, _: bool) {}
+
+    fn withdraw(&mut self, _: bool) {}
+
+    fn warn(&mut self, _: &'static str, _: Option<(&'static str, &str)>) {}
+
+    fn unquarantine(&mut self, _: Option<u32>) -> StartResult<Self> {
+        unreachable!("these hosts keep no copies")
+    }
+
+    fn discard(&mut self) -> StartResult<Self> {
+        unreachable!("no recovery is interrupted")
+    }
+
+    async fn enroll(&mut self) -> StartResult<Self, (NodeId, Option<Member>)> {
+        unreachable!("all hosts have the autopilot")
+    }
+
+    async fn ask_members(&mut self, _: bool) -> StartResult<Self, Vec<AskedPeer>> {
+        unreachable!("all hosts have the autopilot")
+    }
+
+    async fn wait_for_all(&mut self, _: String) {
+        unreachable!("all hosts have the autopilot")
+    }
+
+    async fn propose(&mut self, proposal: RejoinProposal) -> Result<(), String> {
+        panic!("{} proposes {proposal:?}", self.at)
+    }
+
+    fn refuse(self, why: StartRefusal) -> Infallible {
+        panic!("{} is refused: {why:?}", self.at)
     }
 }

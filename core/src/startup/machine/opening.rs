@@ -1,211 +1,185 @@
 //! From the record and the files in a directory to the phase that deals with them.
 
-use super::repairing::{Continuity, Defect, Repairing};
-use super::vacant::Vacant;
-use super::vetting::Vetting;
-use super::{INSTALLATION, Phase, StartContext, StartFlags};
+use super::{Phase, StartFlags, StartMachine};
 use crate::autopilot::{MemberStage, QuarantineReason};
-use crate::members::Member;
-use crate::startup::StartAction::{
-    self, Announce, Ask, Discard, Enroll, Fetch, Import, Inspect, Quarantine, Read, Record,
-    Unquarantine, Warn, Withdraw,
-};
+use crate::startup::evidence::Past;
 use crate::startup::{
-    AskedPeer, DirContents, Evidence, FileDamage, FoundMember, InitialMode, Past, StartRefusal,
-    StartStage, StateSource, Vacancy,
+    DirContents, FileDamage, InitialMode, StartDriver, StartRefusal, StartResult, StartStage,
+    Vacancy, has_served,
 };
-use crate::types::{NodeId, Term};
+use crate::types::Term;
 
 /// For how many seconds after its stop a member may begin a recovery. Later the majority may have been back, and
 /// be silent only now.
 const CONSENT_SECONDS: u64 = 10;
 
 pub(super) const CORRUPT: &str = "the cluster found this member's state corrupt";
-const UNREADABLE: &str = "the imported files do not read back: check the data directory's disk";
 const INTERRUPTED: &str = "a recovery was interrupted; ask for it again if it is needed";
 
-/// Drops the record, and looks again.
-const SETTLING: [StartAction; 2] = [Record(StartStage::Settled), Inspect];
-
-impl StartContext {
-    pub(super) fn open(&mut self, stage: StartStage, contents: DirContents, now: u64) -> Phase {
-        (self.directory.stage, self.directory.contents) = (stage, contents);
+impl<D: StartDriver> StartMachine<D> {
+    pub(super) async fn open(&mut self) -> StartResult<D, Phase> {
+        let (stage, contents, now) = self.driver.inspect().await?;
+        (self.stage, self.contents) = (stage, contents);
         let (is_empty, has_autopilot) = (contents == DirContents::Empty, self.flags.has_autopilot);
-        match stage {
-            StartStage::Settled if !has_autopilot && !contents.has_member() => self.probe(),
-            StartStage::Settled if !is_empty => self.enter(Phase::Opening, [Read]),
+        Ok(match stage {
+            StartStage::Settled if !has_autopilot && !contents.has_member() => self.probe().await?,
+            StartStage::Settled if !is_empty => Phase::Reading,
             StartStage::Repairing if has_autopilot => self.retire(None),
-            StartStage::Repairing => self.repair_or(StartRefusal::RepairUnfinished, None),
-            StartStage::Unquarantining { copy } => self.open_copy(copy),
+            StartStage::Repairing => self.repair_or(StartRefusal::RepairUnfinished),
+            StartStage::Unquarantining { copy } => self.open_copy(copy)?,
             // A record must not outlast the files that it is about. They change under a member that does not follow it,
             // and etcd's files in place of the member's own are those of a later one.
             _ if contents == DirContents::EtcdFiles || !has_autopilot && !stage.is_repair() => {
-                self.enter(Phase::Resuming, SETTLING)
+                self.settle()?
             }
             StartStage::Vacant(it) if it.has_void_files || is_empty => {
-                if has_autopilot || self.may_repair() {
-                    Vacant::new(it).enter(self, None)
-                } else {
-                    self.refuse(StartRefusal::RepairUnfinished)
+                match has_autopilot || self.may_repair() {
+                    true => Phase::Vacant(it, None),
+                    false => Phase::Refused(StartRefusal::RepairUnfinished),
                 }
             }
             StartStage::Consent { at, copy } => {
-                let is_fresh = now.abs_diff(at) <= CONSENT_SECONDS;
-                self.requests.recovery = is_fresh && copy.is_none();
-                self.requests.copy = copy.filter(|_| is_fresh);
-                self.plan.extend((!is_fresh).then_some(Warn(INTERRUPTED, None)));
-                self.enter(Phase::Resuming, SETTLING)
-            }
-            // The former files are the best that the cluster has left.
-            StartStage::Recovering { has_void_files } => {
-                self.plan.push_back(Warn(INTERRUPTED, None));
-                if has_void_files {
-                    self.plan.extend([Discard, record_recovery(false)]);
+                match now.abs_diff(at) <= CONSENT_SECONDS {
+                    true => (self.requests.recovery, self.requests.copy) = (copy.is_none(), copy),
+                    false => self.driver.warn(INTERRUPTED, None),
                 }
-                self.plan.push_back(Unquarantine(None));
-                self.enter(Phase::Resuming, SETTLING)
+                self.settle()?
             }
-            _ if is_empty => Vacant::new(Vacancy::new(self.draw_id())).enter(self, None),
+            StartStage::Recovering { has_void_files } => self.undo_recovery(has_void_files)?,
+            _ if is_empty => Phase::Vacant(Vacancy::new(self.draw_id()), None),
             // An operator may have put files into a vacant directory.
-            _ => self.enter(Phase::Opening, [Read]),
-        }
+            _ => Phase::Reading,
+        })
     }
 
-    fn open_copy(&mut self, copy: u32) -> Phase {
-        if self.requests.copy.take().is_some() && self.directory.contents.has_member() {
-            return self.enter(Phase::Opening, [Read]);
+    /// Drops the record, and looks again.
+    fn settle(&mut self) -> StartResult<D, Phase> {
+        self.record(StartStage::Settled).map(|()| Phase::Opening)
+    }
+
+    fn open_copy(&mut self, copy: u32) -> StartResult<D, Phase> {
+        if self.requests.copy.take().is_some() && self.contents.has_member() {
+            return Ok(Phase::Reading);
         }
+        self.driver.warn(INTERRUPTED, None);
         // The move is finished first, so that the copy returns to the quarantine whole.
-        let plan = [Warn(INTERRUPTED, None), Unquarantine(Some(copy)), self.record_void(), Inspect];
-        self.enter(Phase::Resuming, plan)
+        self.driver.unquarantine(Some(copy))?;
+        self.record_void().map(|()| Phase::Opening)
     }
 
-    /// For a member with etcd's flags and without a log.
-    fn probe(&mut self) -> Phase {
-        let (id, probing) = (self.flags.initial.me, Phase::Probing(Probing::default()));
+    fn record_void(&mut self) -> StartResult<D> {
+        let vacancy = Vacancy::after_member(self.draw_id());
+        self.record(StartStage::Vacant(vacancy))
+    }
+
+    /// A member with etcd's flags and without a log is new or wiped.
+    async fn probe(&mut self) -> StartResult<D, Phase> {
         if self.flags.initial.mode == InitialMode::Forced {
-            self.refuse(StartRefusal::NothingToForce)
-        } else if !self.may_repair() {
-            self.enter(probing, [Enroll])
-        } else if self.directory.contents == DirContents::Remnants {
+            return Ok(Phase::Refused(StartRefusal::NothingToForce));
+        }
+        let mut voted_until = Term::default();
+        if self.may_repair() {
             // It has run, so it must not tell the others that it may be new.
-            self.repair(None)
-        } else {
+            if self.contents == DirContents::Remnants {
+                return Ok(self.repair(None));
+            }
+            let id = self.flags.initial.me;
             let empty = MemberStage::Empty { id, has_served: false, is_fetching: false };
-            self.enter(probing, [Announce(Some(empty)), Ask])
+            self.driver.announce(Some(empty)).await;
+            voted_until = loop {
+                match self.flags.initial.past(&self.driver.ask_members(false).await?) {
+                    Past::New(term) => break term,
+                    Past::Wiped => return Ok(self.repair(None)),
+                    Past::Unknown(missing) => self.driver.wait_for_all(missing.join(", ")).await,
+                }
+            };
+            self.driver.announce(None).await;
+        }
+        match self.driver.enroll().await? {
+            (id, Some(entry)) if has_served(&entry) => Ok(self.repair_or(StartRefusal::Wiped(id))),
+            _ => self.read(voted_until).await,
         }
     }
 
-    pub(super) fn import(&mut self) -> Phase {
-        if self.directory.has_imported {
-            return self.on_damage(UNREADABLE.into());
-        }
-        self.enter(Phase::Opening, [Import, Read])
-    }
-
-    pub(super) fn on_intact(&mut self, member: FoundMember) -> Phase {
-        if self.directory.holds_copy() {
-            let void = self.record_void();
-            self.recover([void, Quarantine(Some(QuarantineReason::Recovered))])
-        } else if self.flags.initial.mode == InitialMode::Forced && member.is_removed {
-            self.refuse(StartRefusal::Removed)
-        } else if self.flags.initial.mode == InitialMode::Forced && member.has_empty_log {
-            self.refuse(StartRefusal::NothingToForce)
-        } else if self.flags.has_autopilot && !self.directory.has_installed {
-            Vetting::enter(self, member)
-        } else if member.is_corrupt && self.may_repair() {
-            self.on_damage(CORRUPT.into())
-        } else {
-            self.run(Term::default())
-        }
+    pub(super) async fn read(&mut self, voted_until: Term) -> StartResult<D, Phase> {
+        assert!(!self.stage.has_void_files() || self.holds_copy(), "void files are never read");
+        let member = match self.driver.read().await? {
+            Ok(member) => member,
+            Err(damage) => return Ok(self.on_damage(damage)),
+        };
+        self.former.push(member.id);
+        let is_forced = self.flags.initial.mode == InitialMode::Forced;
+        let is_vetted = self.flags.has_autopilot && !self.has_installed;
+        Ok(match member {
+            _ if self.holds_copy() => Phase::Recovering,
+            it if is_forced && it.is_removed => Phase::Refused(StartRefusal::Removed),
+            it if is_forced && it.has_empty_log => Phase::Refused(StartRefusal::NothingToForce),
+            it if is_vetted && it.has_empty_log => self.resume_join(it.id).await?,
+            it if is_vetted => self.vet(it).await?,
+            it if it.is_corrupt && self.may_repair() => self.on_damage(CORRUPT.into()),
+            _ => Phase::Running(voted_until),
+        })
     }
 
     pub(super) fn on_damage(&mut self, damage: FileDamage) -> Phase {
-        if self.directory.holds_copy() {
-            self.warn("the quarantined copy cannot be restored", "error", &damage.cause);
-            return self.retire(Some(QuarantineReason::Damaged));
+        let error = Some(("error", damage.cause.as_str()));
+        if self.holds_copy() {
+            self.driver.warn("the quarantined copy cannot be restored", error);
+            self.retire(Some(QuarantineReason::Damaged))
+        } else if self.may_repair() {
+            self.driver.warn("this member's data is damaged", error);
+            self.repair(Some(damage))
+        } else {
+            Phase::Refused(StartRefusal::Damaged(damage))
         }
-        if self.may_repair() {
-            self.warn("this member's data is damaged", "error", &damage.cause);
-        }
-        self.repair_or(StartRefusal::Damaged(damage.clone()), Some(damage))
     }
 
     /// At most once in a start: a disk that damages what it gets would fill up with quarantined copies.
     pub(super) fn may_repair(&self) -> bool {
         let StartFlags { has_autopilot, has_peers, may_repair, .. } = self.flags;
-        !self.directory.has_installed && if has_autopilot { has_peers } else { may_repair }
+        !self.has_installed && if has_autopilot { has_peers } else { may_repair }
     }
 
-    fn repair_or(&mut self, refusal: StartRefusal, damage: Option<FileDamage>) -> Phase {
-        if self.may_repair() { self.repair(damage) } else { self.refuse(refusal) }
+    fn repair_or(&mut self, refusal: StartRefusal) -> Phase {
+        if self.may_repair() { self.repair(None) } else { Phase::Refused(refusal) }
     }
 
+    /// Without `damage`, the files are gone.
     fn repair(&mut self, damage: Option<FileDamage>) -> Phase {
         if !self.flags.has_peers {
-            return self.refuse(StartRefusal::NoPeers);
+            return Phase::Refused(StartRefusal::NoPeers);
         }
-        self.plan.push_back(Warn("fetching the state from the other members", None));
-        let history = Continuity::of(damage.as_ref().and_then(|it| it.owner));
-        let defect = damage.map(|it| Defect { reason: QuarantineReason::Damaged, cause: it.cause });
-        Repairing { defect, history }.enter(self)
-    }
-
-    /// Gives up the member in the directory.
-    pub(super) fn retire(&mut self, reason: Option<QuarantineReason>) -> Phase {
-        Vacant::new(Vacancy::after_member(self.draw_id())).enter(self, reason)
-    }
-
-    fn record_void(&mut self) -> StartAction {
-        Record(StartStage::Vacant(Vacancy::after_member(self.draw_id())))
-    }
-
-    /// Makes a new cluster of the member's own files, which were read.
-    pub(super) fn recover_from_files(&mut self) -> Phase {
-        let quarantine = Quarantine(Some(QuarantineReason::Recovered));
-        self.recover([record_recovery(false), quarantine, record_recovery(true)])
-    }
-
-    /// Makes a new cluster of the files that were read, which `clearing` takes out of its way.
-    fn recover(&mut self, clearing: impl IntoIterator<Item = StartAction>) -> Phase {
-        let source = StateSource::Recover { id: self.draw_id(), cluster: self.draw_cluster_id() };
-        self.plan.extend([Withdraw(false), Announce(Some(MemberStage::Recovering)), Fetch(source)]);
-        self.enter(Phase::Recovering, clearing.into_iter().chain(INSTALLATION))
-    }
-}
-
-fn record_recovery(has_void_files: bool) -> StartAction {
-    Record(StartStage::Recovering { has_void_files })
-}
-
-/// A member with etcd's flags and an empty directory, which is new or wiped.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Probing {
-    /// No vote that it may have lost is in a later term.
-    pub(super) voted_until: Term,
-}
-
-impl Probing {
-    pub(super) fn on_reports(self, start: &mut StartContext, peers: &[AskedPeer]) -> Phase {
-        match Evidence::of_reports(&start.flags.initial, peers).past() {
-            Past::Unknown(missing) => start.wait(Phase::Probing(self), missing.join(", ")),
-            Past::Wiped => start.repair(None),
-            Past::New => {
-                let voted_until = start.flags.initial.highest_term(peers);
-                start.enter(Phase::Probing(Probing { voted_until }), [Announce(None), Enroll])
-            }
+        self.driver.warn("fetching the state from the other members", None);
+        match damage {
+            Some(damage) => Phase::Repairing(QuarantineReason::Damaged, damage),
+            None => self.retire(None),
         }
     }
 
-    pub(super) fn on_entry(
-        self,
-        start: &mut StartContext,
-        id: NodeId,
-        entry: Option<&Member>,
-    ) -> Phase {
-        match Evidence::of_entry(entry).past() {
-            Past::New => start.enter(Phase::Probing(self), [Read]),
-            Past::Wiped | Past::Unknown(_) => start.repair_or(StartRefusal::Wiped(id), None),
+    pub(super) async fn recover(&mut self) -> StartResult<D, Phase> {
+        self.driver.withdraw(false);
+        self.driver.announce(Some(MemberStage::Recovering)).await;
+        let (id, cluster) = (self.draw_id(), self.draw_cluster_id());
+        let files = self.driver.recover(id, cluster).await?;
+        if self.holds_copy() {
+            self.record_void()?;
+            self.quarantine(Some(QuarantineReason::Recovered)).await?;
+        } else {
+            self.record(StartStage::Recovering { has_void_files: false })?;
+            self.quarantine(Some(QuarantineReason::Recovered)).await?;
+            self.record(StartStage::Recovering { has_void_files: true })?;
         }
+        self.install(files).await
+    }
+
+    /// The former files are the best that the cluster has left.
+    fn undo_recovery(&mut self, has_void_files: bool) -> StartResult<D, Phase> {
+        self.driver.warn(INTERRUPTED, None);
+        if has_void_files {
+            self.driver.discard()?;
+            self.record(StartStage::Recovering { has_void_files: false })?;
+        }
+        self.driver.unquarantine(None)?;
+        self.settle()
     }
 }

@@ -2,19 +2,16 @@
 //! cluster's successor, or beside its own.
 
 use super::opening::CORRUPT;
-use super::repairing::{Continuity, Defect, Repairing};
-use super::vacant::Vacant;
-use super::{Phase, StartContext};
+use super::{Phase, StartMachine};
 use crate::autopilot::{
     Admission, Fence, FenceWatch, MemberStage, QuarantineReason, Report, Standing, Survey, Wait,
-    admission, ahead_of_own_log, is_abandoned, rival_at_start, upholds_contradiction,
+    admission, ahead_of_own_log, is_abandoned, rival_at_start, silent_peers, upholds_contradiction,
     wait_for_place,
 };
-use crate::startup::StartAction::{Announce, AnnounceMember, Ask, Record, Warn, Withdraw};
 use crate::startup::deference::wait_for_holder;
 use crate::startup::join::PeerLists;
 use crate::startup::restore::manual_restore_wait;
-use crate::startup::{FoundMember, StartAction, StartStage, Vacancy, has_served};
+use crate::startup::{FoundMember, StartDriver, StartResult, StartStage, has_served};
 use crate::types::{NodeId, Term};
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -26,9 +23,11 @@ const CONTRADICTED: &str = "waiting for a leader, since a message has shown this
                             copy: start the other members; only if their data is lost, run `etcdctl autopilot \
                             recover`, at another survivor if there is one";
 
-#[derive(Clone, Debug)]
-pub(super) struct Vetting {
-    pub(super) member: FoundMember,
+struct Vetting<'a, D> {
+    start: &'a mut StartMachine<D>,
+    member: FoundMember,
+    /// The record that the files must have while the member waits.
+    stage: StartStage,
     /// The peer that has said that the files are not wanted.
     witness: Option<String>,
     fence: FenceWatch,
@@ -36,195 +35,188 @@ pub(super) struct Vetting {
     rival: Option<String>,
 }
 
-impl Vetting {
+enum Verdict {
+    Go(Phase),
+    Wait(String),
+    /// The member waits, and peers count it as silent.
+    Withdraw(String),
+}
+
+impl<D: StartDriver> StartMachine<D> {
     /// An ordinary start listens before it asks, so that of two processes with one id at least one learns of the other.
     /// Any other is silent until its first survey, since its report would mislead: peers would forget its recovery and
     /// accept a second one, or a moved member would give way to a log that is contradicted.
-    pub(super) fn enter(start: &mut StartContext, member: FoundMember) -> Phase {
-        let (stage, requests) = (start.directory.stage, start.requests);
+    pub(super) async fn vet(&mut self, member: FoundMember) -> StartResult<D, Phase> {
+        let (stage, requests) = (self.stage, self.requests);
+        let listens = stage == StartStage::Settled && !requests.recovery && requests.copy.is_none();
+        self.driver.announce_member(listens).await;
         let fence = match stage {
             StartStage::Fenced(fence) => FenceWatch::behind(fence),
             _ => FenceWatch::default(),
         };
-        let vetting = Vetting { member, witness: None, fence, rival: None };
-        let listens = stage == StartStage::Settled && !requests.recovery && requests.copy.is_none();
-        let announcement = vetting.announce(listens);
-        start.enter(Phase::Vetting(vetting), [announcement, Ask])
-    }
-
-    pub(super) fn on_survey(
-        mut self,
-        start: &mut StartContext,
-        survey: &Survey,
-        has_listened: bool,
-    ) -> Phase {
-        if self.member.has_empty_log {
-            return self.resume_join(start, survey);
-        }
-        if start.requests.copy.is_some() {
-            return self.retire(start, QuarantineReason::Replaced);
-        }
-        self.fence.observe(survey);
-        if let Some(reason) = manual_restore_wait(survey) {
-            return self.wait(start, reason);
-        }
-        if let StartStage::Contradicted { by, reason } = start.directory.stage
-            && upholds_contradiction(survey, by) == Some(true)
-        {
-            start.warn("this member is quarantining its files", "reason", reason.name());
-            return self.retire(start, reason);
-        }
-        if let Some(peer) = ahead_of_own_log(survey).filter(|_| self.member.is_sole_voter) {
-            // It would elect itself, and begin a second history.
-            return on_copied(start, "is an old copy", peer);
-        }
-        self.judge(start, survey, has_listened)
+        Vetting { start: self, member, stage, witness: None, fence, rival: None }.run().await
     }
 
     /// A member that has joined, and was sent nothing yet, may have voted. So it keeps its id while a cluster wants it.
     /// It has then served, and allows no empty bootstrap: the members with the data may be undeclared, and only silent.
-    fn resume_join(self, start: &mut StartContext, survey: &Survey) -> Phase {
-        let id = self.member.id;
-        // The directory may be a copy: of one at another URL, or of its own past.
-        let is_taken = admission(id, survey, false) == Admission::DrawId
-            || matches!(start.directory.stage, StartStage::Contradicted { .. });
-        if start.requests.copy.is_some() || is_taken || is_abandoned(id, survey) {
-            return self.retire(start, QuarantineReason::Removed);
+    pub(super) async fn resume_join(&mut self, id: NodeId) -> StartResult<D, Phase> {
+        let empty = MemberStage::Empty { id, has_served: true, is_fetching: true };
+        self.driver.announce(Some(empty)).await;
+        loop {
+            let (survey, _) = self.survey(true).await?;
+            // The directory may be a copy: of one at another URL, or of its own past.
+            let is_taken = admission(id, &survey, false) == Admission::DrawId
+                || matches!(self.stage, StartStage::Contradicted { .. });
+            if self.requests.copy.is_some() || is_taken || is_abandoned(id, &survey) {
+                return Ok(self.retire(Some(QuarantineReason::Removed)));
+            }
+            let deferred = self.deference.judge(self.signs.twin(id), true);
+            if deferred.is_none() && PeerLists::of_survey(&survey).with(id).is_some() {
+                return Ok(Phase::Running(Term::default()));
+            }
+            self.claim();
+            let silent = Wait::Silent(silent_peers(&survey));
+            self.driver.wait(deferred.unwrap_or(silent.to_string())).await;
         }
-        if let Some(wait) = start.deference.judge(start.signs.twin(id), true) {
-            return self.wait(start, wait);
+    }
+}
+
+impl<D: StartDriver> Vetting<'_, D> {
+    async fn run(mut self) -> StartResult<D, Phase> {
+        loop {
+            let (survey, has_listened) = self.start.survey(!self.member.is_sole_voter).await?;
+            let (reason, is_withdrawn) = match self.judge(&survey, has_listened) {
+                Verdict::Go(phase) => return Ok(phase),
+                Verdict::Wait(reason) => (reason, self.start.deference.reason().is_some()),
+                Verdict::Withdraw(reason) => (reason, true),
+            };
+            if self.start.stage != self.stage {
+                self.start.record(self.stage)?;
+            }
+            (self.start.requests.recovery, self.start.requests.move_here) = (false, false);
+            self.start.driver.withdraw(is_withdrawn);
+            self.start.driver.announce_member(true).await;
+            self.start.driver.wait(reason).await;
         }
-        if PeerLists::of_survey(survey).with(id).is_some() {
-            return start.run(Term::default());
-        }
-        let silent = survey.own().declared.iter().filter(|url| !survey.reports.contains_key(*url));
-        self.wait(start, Wait::Silent(silent.cloned().collect()))
     }
 
-    fn judge(mut self, start: &mut StartContext, survey: &Survey, has_listened: bool) -> Phase {
+    fn judge(&mut self, survey: &Survey, has_listened: bool) -> Verdict {
+        if self.start.requests.copy.is_some() {
+            return Verdict::Go(self.start.retire(Some(QuarantineReason::Replaced)));
+        }
+        self.fence.observe(survey);
+        if let Some(reason) = manual_restore_wait(survey) {
+            return Verdict::Wait(reason);
+        }
+        if let StartStage::Contradicted { by, reason } = self.stage
+            && upholds_contradiction(survey, by) == Some(true)
+        {
+            let field = Some(("reason", reason.name()));
+            self.start.driver.warn("this member is quarantining its files", field);
+            return Verdict::Go(self.start.retire(Some(reason)));
+        }
+        if let Some(peer) = ahead_of_own_log(survey).filter(|_| self.member.is_sole_voter) {
+            // It would elect itself, and begin a second history.
+            return self.on_copied("is an old copy", peer);
+        }
+        self.judge_standing(survey, has_listened)
+    }
+
+    fn judge_standing(&mut self, survey: &Survey, has_listened: bool) -> Verdict {
         let fence = self.fence.suspected();
         let standing = fence.map_or_else(|| Standing::of(survey), |it| it.standing(survey));
         let (warning, reason, leader) = match standing {
-            Standing::Confirmed => return self.use_files(start, survey, has_listened),
+            Standing::Confirmed => return self.use_files(survey, has_listened),
             // Silence takes nothing back: the old members must not elect a leader while the witness restarts.
             Standing::Undisputed => {
                 let is_away = |url: &String| {
                     survey.reports.get(url).is_none_or(|it| it.stage == MemberStage::Recovering)
                 };
                 return match self.witness.take().filter(is_away) {
-                    Some(witness) => self.await_proof(start, witness),
-                    None => self.use_files(start, survey, has_listened),
+                    Some(witness) => self.await_proof(None, survey, witness),
+                    None => self.use_files(survey, has_listened),
                 };
             }
             Standing::Disputed(peer) | Standing::Removed(peer) if self.member.is_removed => {
                 (REMOVED, QuarantineReason::Removed, peer)
             }
-            Standing::Disputed(witness) => {
-                return match fence {
-                    Some(fence) => self.wait_behind(start, fence, survey, witness),
-                    None => self.await_proof(start, witness.clone()),
-                };
-            }
-            Standing::Copied(peer) => {
-                return on_copied(start, "is a copy of another member's", peer);
-            }
+            Standing::Disputed(peer) => return self.await_proof(fence, survey, peer.clone()),
+            Standing::Copied(peer) => return self.on_copied("is a copy of another member's", peer),
             Standing::Removed(leader) => (REMOVED, QuarantineReason::Evicted, leader),
-            Standing::Replaced(leader) if start.directory.stage != StartStage::Yielded => {
+            Standing::Replaced(leader) if self.stage != StartStage::Yielded => {
                 (REPLACED, QuarantineReason::Replaced, leader)
             }
             // Its cluster may have writes that nobody has given up, so the operator chooses.
             Standing::Replaced(peer) | Standing::Contested(peer) => {
                 self.rival = Some(peer.clone());
-                return self.wait(start, Wait::TwoClusters);
+                return Verdict::Wait(Wait::TwoClusters.to_string());
             }
         };
         if let Some(successor) = successor(survey, leader) {
             self.witness = Some(leader.clone());
-            return self.wait_as(start, Withdraw(true), wait_for_holder(successor));
+            return Verdict::Withdraw(wait_for_holder(successor));
         }
-        start.warn(warning, "reported-by", leader);
-        self.retire(start, reason)
+        self.start.driver.warn(warning, Some(("reported-by", leader)));
+        Verdict::Go(self.start.retire(Some(reason)))
     }
 
-    fn await_proof(mut self, start: &mut StartContext, witness: String) -> Phase {
+    fn await_proof(&mut self, fence: Option<Fence>, survey: &Survey, witness: String) -> Verdict {
         self.witness = Some(witness.clone());
-        self.wait(start, Wait::Proof(witness))
-    }
-
-    fn wait_behind(
-        mut self,
-        start: &mut StartContext,
-        fence: Fence,
-        survey: &Survey,
-        witness: &str,
-    ) -> Phase {
-        if may_recover(start, survey) {
-            return start.recover_from_files();
+        let Some(fence) = fence else { return Verdict::Wait(Wait::Proof(witness).to_string()) };
+        if self.may_recover(survey) {
+            return Verdict::Go(Phase::Recovering);
         }
         // Any other record says more about the files, and stays.
-        let recorded = start.directory.stage;
-        if matches!(recorded, StartStage::Settled | StartStage::Fenced(_)) {
-            let stage = self.fence.upheld().map(StartStage::Fenced);
-            start.plan.extend(stage.filter(|it| *it != recorded).map(Record));
+        if matches!(self.stage, StartStage::Settled | StartStage::Fenced(_)) {
+            self.stage = self.fence.upheld().map_or(self.stage, StartStage::Fenced);
         }
-        self.witness = Some(witness.into());
         // If the voter is lost, a recovery is the way out. Peers refuse one while they count this member for a quorum.
-        match fence.wait(survey, witness.into()) {
-            wait @ Wait::Fenced(_) => self.wait_as(start, Withdraw(true), wait),
-            wait => self.wait(start, wait),
+        match fence.wait(survey, witness) {
+            wait @ Wait::Fenced(_) => Verdict::Withdraw(wait.to_string()),
+            wait => Verdict::Wait(wait.to_string()),
         }
     }
 
-    fn use_files(mut self, start: &mut StartContext, survey: &Survey, has_listened: bool) -> Phase {
+    fn use_files(&mut self, survey: &Survey, has_listened: bool) -> Verdict {
         self.rival = rival_at_start(survey, self.member.is_sole_voter, self.rival.take());
-        let (stage, recovers) = (start.directory.stage, may_recover(start, survey));
+        let (recovers, start) = (self.may_recover(survey), &mut *self.start);
         if let Some(wait) = start.deference.judge(start.signs.twin(self.member.id), true) {
-            self.wait(start, wait)
-        } else if let StartStage::Contradicted { by, .. } = stage
+            Verdict::Wait(wait)
+        } else if let StartStage::Contradicted { by, .. } = self.stage
             && upholds_contradiction(survey, by).is_none()
             && !recovers
         {
-            self.wait_as(start, Withdraw(true), CONTRADICTED)
-        } else if self.rival.is_some() || stage == StartStage::Yielded && !has_listened {
-            self.wait(start, Wait::TwoClusters)
+            Verdict::Withdraw(CONTRADICTED.into())
+        } else if self.rival.is_some() || self.stage == StartStage::Yielded && !has_listened {
+            Verdict::Wait(Wait::TwoClusters.to_string())
         } else if let Some(wait) = wait_for_place(survey, &start.signs, start.requests.move_here)
             && !recovers
         {
-            self.wait(start, wait)
+            Verdict::Wait(wait.to_string())
         } else if self.member.is_corrupt && start.may_repair() {
-            start.on_damage(CORRUPT.into())
+            Verdict::Go(start.on_damage(CORRUPT.into()))
         } else if recovers {
-            start.recover_from_files()
+            Verdict::Go(Phase::Recovering)
         } else {
-            let declined = Warn("not recovering: the survivors have changed", None);
-            start.plan.extend(start.requests.recovery.then_some(declined));
-            start.run(Term::default())
+            if start.requests.recovery {
+                start.driver.warn("not recovering: the survivors have changed", None);
+            }
+            Verdict::Go(Phase::Running(Term::default()))
         }
     }
 
-    fn retire(self, start: &mut StartContext, reason: QuarantineReason) -> Phase {
-        let mut vacant = Vacant::new(Vacancy::after_member(start.draw_id()));
-        vacant.former.push(self.member.id);
-        vacant.enter(start, Some(reason))
+    fn may_recover(&self, survey: &Survey) -> bool {
+        self.start.requests.recovery && self.start.signs.best_survivor(survey) == Some(&survey.me)
     }
 
-    fn wait(self, start: &mut StartContext, reason: impl ToString) -> Phase {
-        let claim = start.claim();
-        self.wait_as(start, claim, reason)
-    }
-
-    fn wait_as(self, start: &mut StartContext, claim: StartAction, reason: impl ToString) -> Phase {
-        (start.requests.recovery, start.requests.move_here) = (false, false);
-        start.plan.extend([claim, self.announce(true)]);
-        start.wait(Phase::Vetting(self), reason)
-    }
-
-    fn announce(&self, listens: bool) -> StartAction {
-        let FoundMember { id, has_empty_log, .. } = self.member;
-        match has_empty_log {
-            true => Announce(Some(MemberStage::Empty { id, has_served: true, is_fetching: true })),
-            false => AnnounceMember { listens },
-        }
+    fn on_copied(&mut self, what: &str, peer: &str) -> Verdict {
+        // Only the operator knows whether a silent peer's data is gone.
+        let cause = format!(
+            "its data directory {what}, as {peer} shows; only if no other member has data left, restart it to use \
+             these files"
+        );
+        self.start.driver.warn("this member cannot use its files", Some(("error", &cause)));
+        Verdict::Go(Phase::Repairing(QuarantineReason::Copied, cause.as_str().into()))
     }
 }
 
@@ -234,19 +226,4 @@ fn successor(survey: &Survey, leader: &String) -> Option<NodeId> {
     let mut listed = survey.reports.get(leader).and_then(Report::running)?.cluster.members.iter();
     let found = listed.find(|(_, it)| it.peer_urls.contains(&survey.me) && has_served(it));
     found.map(|(id, _)| *id)
-}
-
-fn may_recover(start: &StartContext, survey: &Survey) -> bool {
-    start.requests.recovery && start.signs.best_survivor(survey) == Some(&survey.me)
-}
-
-fn on_copied(start: &mut StartContext, what: &str, peer: &str) -> Phase {
-    // Only the operator knows whether a silent peer's data is gone.
-    let cause = format!(
-        "its data directory {what}, as {peer} shows; only if no other member has data left, restart it to use \
-         these files"
-    );
-    start.warn("this member cannot use its files", "error", &cause);
-    let defect = Some(Defect { reason: QuarantineReason::Copied, cause });
-    Repairing { defect, history: Continuity::default() }.enter(start)
 }

@@ -1,4 +1,4 @@
-//! Cuts a member's power at every transition of the start-up state machine.
+//! Cuts a member's power at every transition of its start.
 
 use super::flags::first_cluster;
 use super::machine::Machine;
@@ -8,16 +8,27 @@ use keel_core::NodeId;
 use keel_core::autopilot::empty_state;
 use keel_core::node::begin_anew;
 use keel_core::rollback::EtcdFile;
-use keel_core::startup::{StartPhase, StartStage, TRANSITIONS, Transition, Vacancy};
+use keel_core::startup::{StartStage, Transition, Vacancy};
 use keel_wire::files::restored_dir::RestoredFiles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// A transition, after the one before it in the same process.
-type Edge = (Option<Transition>, Transition);
+/// A transition in a directory with this kind of record, after the one before it in the same process.
+type Edge = (Option<Transition>, (&'static str, Transition));
 /// Does to a directory, before a transition, what no action of a scenario can.
 type Meddle = fn(&Machine, Transition);
+
+/// The transitions of a start, by the record that the directory has before them.
+const TRANSITIONS: [(&str, &str); 7] = [
+    ("none", "inspect read import ask survey record run"),
+    ("vacant", "inspect survey record read"),
+    ("place", "inspect ask survey record"),
+    ("void", "inspect record quarantine install"),
+    ("recovering", "inspect quarantine record unquarantine"),
+    ("recovering, void", "inspect install record discard"),
+    ("other", "inspect read survey record"),
+];
 
 const WORLD: &str = "miniature 1\nclients 1\nwatchers 0";
 const AUTOPILOT: &str = "level autopilot\nminiature 1\nmay-lose-writes 1";
@@ -25,7 +36,7 @@ const AUTOPILOT: &str = "level autopilot\nminiature 1\nmay-lose-writes 1";
 /// The level, the seconds of the run, and its other lines. All members are started again at its end.
 const STORIES: [(&str, u64, &str, Meddle); 9] = [
     (WORLD, 6, "at 3s wipe-disk n2\nat 3s kill n3\nat 3s start n2", |_, _| {}),
-    (WORLD, 4, "members 1\nrollback 1000\nat 2s kill n1", let_etcd_run),
+    (WORLD, 4, "members 1\nrollback 1000\nat 1s start n1\nat 2s kill n1", let_etcd_run),
     (AUTOPILOT, 8, "at 7s wipe-disk n2", |_, _| {}),
     // Under a leader without the autopilot, a member replaces its id itself.
     (
@@ -48,7 +59,7 @@ const STORIES: [(&str, u64, &str, Meddle); 9] = [
 ];
 
 fn let_etcd_run(machine: &Machine, transition: Transition) {
-    if transition == (StartPhase::Opening, "inspect") {
+    if transition == "inspect" {
         machine.device.borrow().etcds.forget_import();
         // With this mark and no peers, the first start is refused.
         machine.unsettled.set(machine.boots.get() == 1);
@@ -57,10 +68,22 @@ fn let_etcd_run(machine: &Machine, transition: Transition) {
 
 /// As if an operator had copied the files into a vacant directory.
 fn put_files_back(machine: &Machine, transition: Transition) {
-    if transition == (StartPhase::Opening, "inspect") && machine.has_log() {
+    if transition == "inspect" && machine.has_log() {
         let vacancy = Vacancy { has_served: true, ..Vacancy::new(NodeId(1)) };
         let mut device = machine.device.borrow_mut();
         device.note = device.note.take().or(StartStage::Vacant(vacancy).encode());
+    }
+}
+
+fn kind_of_record(machine: &Machine) -> &'static str {
+    match StartStage::decode(machine.device.borrow().note.as_deref(), false) {
+        Some(StartStage::Settled) => "none",
+        Some(StartStage::Vacant(Vacancy { has_void_files: true, .. })) => "void",
+        Some(StartStage::Vacant(Vacancy { place: Some(_), .. })) => "place",
+        Some(StartStage::Vacant(_)) => "vacant",
+        Some(StartStage::Recovering { has_void_files: false }) => "recovering",
+        Some(StartStage::Recovering { has_void_files: true }) => "recovering, void",
+        _ => "other",
     }
 }
 
@@ -74,7 +97,10 @@ fn run_with_kills(
     let probe = move |machine: &Machine, transition: Transition| {
         meddle(machine, transition);
         let before = last.insert((machine.at, machine.boots.get()), transition);
-        killed.lock().expect("no panic holds it").insert((before, transition))
+        killed
+            .lock()
+            .expect("no panic holds it")
+            .insert((before, (kind_of_record(machine), transition)))
     };
     let (report, _) = on_a_thread(scenario, None, false, |world| {
         world.context.start_probe.replace(Some(Box::new(probe)));
@@ -98,7 +124,8 @@ fn a_member_survives_a_kill_at_every_transition_of_its_start() {
     }
     let killed = killed.lock().expect("no panic holds it");
     assert_eq!(deaths, killed.len(), "each kill has ended a process");
-    let all = TRANSITIONS.iter().flat_map(|(phase, names)| names.iter().map(|it| (*phase, *it)));
+    let all =
+        TRANSITIONS.iter().flat_map(|(record, names)| names.split(' ').map(|it| (*record, it)));
     let missed: Vec<_> = all.filter(|it| !killed.iter().any(|(_, hit)| hit == it)).collect();
     assert_eq!(missed, [], "no member was killed there");
 }
@@ -129,7 +156,7 @@ fn a_restored_member_ends_up_without_rollback_mode_wherever_its_power_fails() {
         let (knobs, found) = (scenario.knobs.clone(), Arc::new(Mutex::new(Vec::new())));
         let at_last_start = Arc::clone(&found);
         let probe = move |machine: &Machine, transition: Transition| {
-            if transition == (StartPhase::Opening, "inspect") {
+            if transition == "inspect" {
                 if machine.boots.get() == 1 {
                     restore(machine, &knobs);
                     cut(machine, nth);

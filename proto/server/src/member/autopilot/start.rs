@@ -7,7 +7,7 @@ use keel_core::autopilot::{
     ClaimStage, MemberSettings, MemberStage, Report, Running, is_abandoned, wait_for_place,
 };
 use keel_core::members::Cluster;
-use keel_core::startup::{StartEvent, StartMachine, StartPhase};
+use keel_core::startup::{OperatorRequests, Surveyed};
 use keel_core::{Boot, Command, Entry, Index, Instant, NodeId, Payload};
 use keel_host::storage::StartRecord;
 use keel_host::{Host, Time};
@@ -71,20 +71,21 @@ impl Pilot {
         self.exchange.settings.update(|it| MemberSettings { rollback, ..it });
     }
 
-    /// The rollback mode for a new state of this cluster. The survivor of a recovery keeps its own.
-    pub(in crate::member) fn inherited_rollback(
-        &self,
-        phase: StartPhase,
-        cluster: &Cluster,
-    ) -> Option<u64> {
-        match phase {
-            StartPhase::Recovering => self.exchange.settings.get().rollback,
-            _ => self.surveyor.settings().rollback(self.last_survey.as_ref()?, cluster),
-        }
+    pub(in crate::member) fn own_rollback(&self) -> Option<u64> {
+        self.exchange.settings.get().rollback
     }
 
-    /// Asks the peers, who can reach this member since `opened`.
-    pub(in crate::member) async fn ask(&mut self, opened: Instant) -> StartEvent {
+    /// The rollback mode for a new state of this cluster.
+    pub(in crate::member) fn inherited_rollback(&self, cluster: &Cluster) -> Option<u64> {
+        self.surveyor.settings().rollback(self.last_survey.as_ref()?, cluster)
+    }
+
+    /// Asks the peers, who can reach this member since `opened`, and takes the operator's new requests.
+    pub(in crate::member) async fn ask(
+        &mut self,
+        opened: Instant,
+        requests: &mut OperatorRequests,
+    ) -> Surveyed {
         let has_listened = self.host.time().now().since(opened) >= self.exchange.round;
         let survey = self.survey(None).await;
         // Survivors at new peer URLs or with a contradicted log do not run, so they take the request here.
@@ -96,20 +97,10 @@ impl Pilot {
         self.exchange.best_survivor.replace(survivor.cloned());
         self.last_survey = Some(survey.clone());
         let elections = self.host.time().now().0 / Instant(0).after(self.interval * 2).0.max(1);
-        StartEvent::Surveyed { survey, has_listened, elections, signs }
-    }
-
-    /// Hands on what an operator has asked for since the last survey.
-    pub(in crate::member) fn pass_requests_to(&self, machine: &mut StartMachine) {
-        if let Some(copy) = self.take_requested_copy() {
-            machine.request_copy(copy);
-        }
-        if self.exchange.is_move_confirmed.take() {
-            machine.confirm_move();
-        }
-        if self.exchange.must_recover.take() {
-            machine.request_recovery();
-        }
+        requests.copy = self.take_requested_copy().or(requests.copy);
+        requests.move_here |= self.exchange.is_move_confirmed.take();
+        requests.recovery |= self.exchange.must_recover.take();
+        Surveyed { survey, has_listened, elections, signs }
     }
 
     /// Reports the member that runs, unless it has joined and was sent nothing yet: peers would take it for a survivor.

@@ -13,7 +13,6 @@ mod recovery;
 mod settle;
 mod writer;
 
-pub(super) use import::PendingImport;
 pub(super) use inherit::inherit;
 pub(super) use recovery::{Reading, StoredRollback, has_etcd_files, recover};
 

@@ -1,13 +1,13 @@
-//! What a member must learn from the others before its first start.
+//! What a member without the autopilot must learn from the others while it has no log.
 
-use crate::member::config::Config;
+use crate::member::config::{Config, InitialMembership};
 use crate::member::links::member_list::ask_at;
 use keel_core::NodeId;
 use keel_core::members::{Cluster, Member};
-use keel_core::startup::same_urls;
+use keel_core::startup::{AskedPeer, InitialFlags, InitialMode, ListReport, same_urls};
 use keel_host::logger::Logger;
 use keel_host::{AnyHost, Failure, Host, Time, advertised_as_listed, check_same_urls};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// The timeout of a request to one member, as in etcd.
@@ -17,6 +17,16 @@ const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(10);
 const TRIES: u32 = 10;
 const JOIN_RETRY_DELAY: Duration = Duration::from_millis(200);
 
+pub(super) fn initial_flags(config: &Config) -> InitialFlags {
+    let mode = match config.initial {
+        InitialMembership::New => InitialMode::New,
+        InitialMembership::Existing => InitialMode::Existing,
+        InitialMembership::Alone => InitialMode::Forced,
+    };
+    let (cluster, advertised) = (config.cluster.clone(), config.advertise_peer_urls.clone());
+    InitialFlags { mode, cluster, me: config.node.id, advertised }
+}
+
 /// Queries the other initial members in turn until one responds.
 async fn fetch_members(host: &AnyHost, config: &Config, patience: Duration) -> Option<Cluster> {
     let mine: BTreeSet<&String> = config.advertise_peer_urls.iter().collect();
@@ -25,6 +35,49 @@ async fn fetch_members(host: &AnyHost, config: &Config, patience: Duration) -> O
     for url in others {
         if let Some(list) = ask_at(host, url, patience).await.and_then(|report| report.list) {
             return Some(list);
+        }
+    }
+    None
+}
+
+/// How long a peer may take to answer a member that can do without it, or asks again.
+fn patience(config: &Config) -> Duration {
+    config.node.election + Duration::from_secs(1)
+}
+
+/// Asks every other member that the flags name, and every one that those list beside this member. During a repair
+/// the lists lack it for a while.
+pub(super) async fn ask_all(host: &AnyHost, config: &Config, is_repair: bool) -> Vec<AskedPeer> {
+    let flags = initial_flags(config);
+    let at = |url: &String| Member { peer_urls: vec![url.clone()], ..Member::default() };
+    let named = config.cluster.members.values().cloned().chain(config.repair_from.iter().map(at));
+    let (mut unasked, mut asked) = (VecDeque::from_iter(named), Vec::<AskedPeer>::new());
+    while let Some(member) = unasked.pop_front() {
+        let shares_url = |urls: &[String]| urls.iter().any(|url| member.peer_urls.contains(url));
+        let is_asked = asked.iter().any(|(other, _)| shares_url(&other.peer_urls));
+        if is_asked || flags.is_me(&member) || shares_url(&flags.advertised) {
+            continue;
+        }
+        let report = ask(host, config, &member).await;
+        let list = report.as_ref().and_then(|report| report.list.as_ref());
+        let with_me =
+            list.filter(|list| is_repair || list.members.values().any(|it| flags.is_me(it)));
+        unasked.extend(with_me.into_iter().flat_map(|list| list.members.values().cloned()));
+        asked.push((member, report));
+    }
+    if is_repair {
+        // Its own URL may lead to another machine, which still runs as this member.
+        let me = Member { peer_urls: flags.advertised, ..Member::default() };
+        asked.extend(ask(host, config, &me).await.map(|report| (me, Some(report))));
+    }
+    asked
+}
+
+/// Asks a member at each of its peer URLs until it responds.
+async fn ask(host: &AnyHost, config: &Config, member: &Member) -> Option<ListReport> {
+    for url in &member.peer_urls {
+        if let Some(report) = ask_at(host, url, patience(config)).await {
+            return Some(report);
         }
     }
     None
@@ -46,8 +99,7 @@ pub(crate) async fn entry_in_new(
     config: &Config,
     logger: &Logger,
 ) -> Option<Member> {
-    let patience = config.node.election + Duration::from_secs(1);
-    let remote = fetch_members(host, config, patience).await?;
+    let remote = fetch_members(host, config, patience(config)).await?;
     // A member that does not serve yet may be the misconfigured one.
     let serves = remote.members.values().any(|member| !member.client_urls.is_empty());
     if serves && remote.id != config.cluster.id {
@@ -132,10 +184,8 @@ async fn find_configured_member<'a>(
     remote: &Member,
 ) -> Option<&'a Member> {
     let listed = config.cluster.members.values();
-    for member in listed.clone() {
-        if same_urls(&member.peer_urls, &remote.peer_urls) {
-            return Some(member);
-        }
+    if let Some(member) = listed.clone().find(|it| same_urls(&it.peer_urls, &remote.peer_urls)) {
+        return Some(member);
     }
     for member in listed {
         if check_same_urls(host, &remote.peer_urls, &member.peer_urls).await.is_ok() {

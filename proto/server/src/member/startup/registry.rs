@@ -6,7 +6,6 @@
 //!   /_etcd/registry/TOKEN/members/ID     NAME=URL,…; the first members up to the size
 //! ```
 
-use super::failure::AttemptError;
 use crate::member::links::GrpcConnection;
 use http::Uri;
 use keel_core::NodeId;
@@ -18,8 +17,9 @@ use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
 use std::io;
 use std::time::Duration;
-use tonic::Request;
+use thiserror::Error;
 use tonic::metadata::AsciiMetadataValue;
+use tonic::{Request, Status};
 
 /// The pause between two checks for the other members.
 const REGISTRY_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -135,6 +135,18 @@ impl Registry {
         let token = token.authenticate(request).await?.into_inner().token;
         Ok(Some(token.parse().map_err(io::Error::other)?))
     }
+}
+
+/// Why a request to the running cluster has failed.
+#[derive(Debug, Error)]
+enum AttemptError {
+    #[error(transparent)]
+    Connection(#[from] io::Error),
+    #[error("{}", .0.message())]
+    Refused(#[from] Status),
+    /// No retry will succeed.
+    #[error(transparent)]
+    Permanent(#[from] Failure),
 }
 
 /// The token of requests, if authentication is required.

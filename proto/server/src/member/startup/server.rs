@@ -213,31 +213,20 @@ impl<R: ServerRuntime, D: Disk> RunningServer<R, D> {
     ///
     /// The failure that has ended the server, unless it was told to stop.
     pub async fn run(self) -> Result<(), Failure> {
-        let RunningServer {
-            stop,
-            mut driver,
-            finish,
-            results,
-            reporters,
-            collector,
-            archive,
-            audit,
-            autopilot,
-            host,
-            ..
-        } = self;
-        let mut result = supervise(driver.run(), &finish, results, reporters, &stop).await;
-        if let Some(autopilot) = autopilot {
+        let (mut driver, time) = (self.driver, self.host.time());
+        let mut result =
+            supervise(driver.run(), &self.finish, self.results, self.reporters, &self.stop).await;
+        if let Some(autopilot) = self.autopilot {
             result = driver.pass_files_to(autopilot, result);
         }
         drop(driver);
-        if let Some(archive) = archive {
-            archive.finish(host.time()).await;
+        if let Some(archive) = self.archive {
+            archive.finish(time).await;
         }
-        if let Some(collector) = collector {
-            collector.finish(host.time()).await;
+        if let Some(collector) = self.collector {
+            collector.finish(time).await;
         }
-        audit.finish(host.time()).await;
+        self.audit.finish(time).await;
         result
     }
 }

@@ -3,9 +3,9 @@
 use crate::member::config::{Config, InitialMembership};
 use crate::member::monitor::corruption::Corruption;
 use crate::member::rollback::{RollbackRunner, StoredRollback};
-use crate::member::startup::recovery::boot;
 use crate::peer::headers::PeerIdentity;
 use keel_core::members::Cluster;
+use keel_core::mvcc::ReadAhead;
 use keel_core::node::Restored;
 use keel_core::planner::Recovered;
 use keel_core::startup::FoundMember;
@@ -13,7 +13,8 @@ use keel_core::{Boot, HardState, Index, NodeId, Planner, Term};
 use keel_host::storage::Disk;
 use keel_host::{AnyHost, Failure, Logger};
 use keel_wire::files::bbolt::check_names;
-use keel_wire::messages::convert::{force_new_cluster, is_removed};
+use keel_wire::messages::bootstrap;
+use keel_wire::messages::convert::{decode_entry, force_new_cluster, is_removed};
 use std::collections::BTreeSet;
 
 /// The state from which a member starts.
@@ -118,10 +119,58 @@ impl ReadMember {
             Cluster::default()
         } else {
             abstain(&mut boot, id, voted_until);
-            introduced.map_or_else(|| config.cluster.clone(), |(_, cluster)| cluster)
+            match introduced {
+                Some((_, cluster)) => cluster,
+                // It has joined in an earlier start. Peers refuse the ids that its flags give them, so it waits for a call.
+                None if boot.last_entry().1 == Index(0) => Cluster::default(),
+                None => config.cluster.clone(),
+            }
         };
         Ok((InitialState { node_config, initial_cluster, planner, boot }, rollback))
     }
+}
+
+/// What a node starts from: the recovered state, or the first entries of a new cluster. `restored` is
+/// its checkpoint, if that was read already.
+fn boot(
+    mut recovered: Recovered,
+    restored: Option<Restored>,
+    config: &Config,
+    read_ahead: Option<ReadAhead>,
+) -> Result<Boot, Failure> {
+    // There may have been a crash between the creation of the first file and its first entries.
+    let blank = recovered.checkpoint.is_none() && recovered.entries.is_empty();
+    if blank && recovered.hard == HardState::default() {
+        let me = recovered.owner.map_or(config.node.id, |(_, me)| me);
+        return Ok(match config.initial {
+            InitialMembership::New if !config.cluster.members.contains_key(&me) => {
+                return Err(Failure::new(format!(
+                    "couldn't find local name {:?} in the initial cluster configuration: {} holds \
+                     a member that never started, so --initial-cluster must name it",
+                    config.node.name,
+                    config.data_dir.display()
+                )));
+            }
+            InitialMembership::New => bootstrap(&config.cluster),
+            InitialMembership::Existing | InitialMembership::Alone => Boot::default(),
+        });
+    }
+    recovered.copy_kept_entries(config.limits.memory_bytes);
+    let at = config.data_dir.display();
+    let entries = recovered.entries.iter().cloned().map(|raw| {
+        let (index, term) = (raw.index.0, raw.term.0);
+        decode_entry(raw).map_err(|why| {
+            Failure::repairable(format!(
+                "{at}: entry {index} of term {term} in the log is not etcd's: {why}"
+            ))
+        })
+    });
+    let entries = entries.collect::<Result<_, _>>()?;
+    if restored.is_some() {
+        return Ok(Boot { hard: recovered.hard, checkpoint: restored, entries, unwritten: None });
+    }
+    Boot::recovered_with(recovered, entries, read_ahead)
+        .map_err(|why| Failure::repairable(format!("{at}: the state is damaged: {why}")))
 }
 
 /// Makes a member that starts without a log count as having voted in a term, as it may have done.

@@ -8,6 +8,9 @@ pub(super) const DAMAGED_RECORD: &str = "keel.autopilot in the data directory is
                                          the directory, and the member fetches its state from the \
                                          others";
 
+pub(super) const UNREADABLE: &str =
+    "the imported files do not read back: check the data directory's disk";
+
 /// For a repair that waits: it cannot tell peers that come back from those that never will.
 pub(super) const STALLED_REPAIR: &str = "start the other voters; if half or more are damaged, follow \
                                          the runbook for a lost quorum; if all are, restore a backup, \
