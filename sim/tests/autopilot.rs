@@ -83,6 +83,25 @@ fn a_restart_at_a_new_address_waits_for_nobody() {
 }
 
 #[test]
+fn an_empty_log_runs_only_as_the_member_that_has_joined_with_it() {
+    for (name, happens, never) in [
+        ("a_clone_of_an_empty_log_does_not_run_under_its_id", "n4: quarantined", "n4: joining"),
+        ("a_volume_reverted_to_its_empty_log_takes_a_new_id", "n3: quarantined", "contradicts"),
+        ("no_cluster_is_forced_from_an_empty_log", "n3 holds no member", "quarantined"),
+        ("a_member_restarts_with_an_empty_log", "n3: joining", "a peer refuses"),
+    ] {
+        let path = format!("{}/scenarios/autopilot/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+        let text = std::fs::read_to_string(path).expect("it is a scenario");
+        let events = Scenario::parse(&text).expect("it is valid").run().event_log;
+        let fault = events.iter().position(|it| it.starts_with("4.300 --")).expect("it happens");
+        let (before, after) = events.split_at(fault);
+        let says = |events: &[String], what| events.iter().any(|it| it.contains(what));
+        assert!(says(before, "n3: joining") && !says(before, "n3 runs"), "{name}: {events:#?}");
+        assert!(says(after, happens) && !says(after, never), "{name}: {events:#?}");
+    }
+}
+
+#[test]
 fn equal_plans_give_equal_runs() {
     let text = "level autopilot\ntick 50ms\nthink 500ms\nrun 6s\nat 0s trip n1 5\nat 0s start all\n\
                 at 1s start all\nat 5s move n2\nat 5s forget n3\nat 5s start all\n";

@@ -11,6 +11,8 @@ use keel_testing::wait::until;
 use keel_testing::{assert_contains, block_on, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 const EXTRA: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];
@@ -271,6 +273,33 @@ fn one_peer_url_is_enough_and_no_clients_rights_are_needed() {
         let login = pb::AuthenticateRequest { name: root(), password: root() };
         let known = ask(repaired.endpoint(), &login).await;
         assert!(!known.token.is_empty(), "it has the users");
+    });
+}
+
+/// etcd and earlier releases answer so while they wait for their log. The member that is asked first must not hide
+/// what the other one knows.
+#[test]
+fn an_empty_member_list_does_not_pass_a_wiped_member_for_a_new_one() {
+    with_cluster(3, &[], async |cluster| {
+        cluster.members.sort_by_key(|member| member.launch.peer_url());
+        let [blank, _, wiped] = &mut cluster.members[..] else { panic!("three members") };
+        blank.kill();
+        wiped.lose_data();
+        let port = TcpListener::bind(blank.peer()).expect("the port is free");
+        let peer = std::thread::spawn(move || {
+            for mut socket in port.incoming().map_while(Result::ok) {
+                let lines = BufReader::new(&socket).lines().map_while(Result::ok);
+                let head: String = lines.take_while(|line| !line.is_empty()).collect();
+                if head.starts_with("GET /members") {
+                    let headers = "X-Etcd-Cluster-Id: 7\r\nContent-Length: 2";
+                    return write!(socket, "HTTP/1.1 200 OK\r\n{headers}\r\n\r\n[]").is_ok();
+                }
+            }
+            false
+        });
+        assert_contains(&wiped.respawn().refusal().await, "has already been bootstrapped");
+        until("the empty list was sent", async || peer.is_finished()).await;
+        assert!(peer.join().expect("it does not panic"));
     });
 }
 

@@ -92,7 +92,9 @@ pub(in crate::member) async fn ask_on(connection: &mut Connection) -> Option<Lis
     }
     let id = headers::cluster(response.headers())?;
     let members = members::parse_list(&read_response_body(response, LIST_MAX).await.ok()?)?;
-    Some(ListReport { log, list: Some(Cluster { id, members, ..Cluster::default() }) })
+    let list = Cluster { id, members, ..Cluster::default() };
+    // etcd and earlier releases send an empty list until they have a log. It would deny that the asker has served.
+    (!list.members.is_empty()).then_some(ListReport { log, list: Some(list) })
 }
 
 #[cfg(test)]
