@@ -115,7 +115,7 @@ impl<'a> PeerLists<'a> {
     /// has each entry that was committed with its help, and so its introduction.
     pub(super) fn added_at(&self, url: &String) -> Option<NodeId> {
         let added_in = |list: &'a Cluster| {
-            let id = listed_at(list, core::slice::from_ref(url))?;
+            let (id, _) = list.listed_at(url)?;
             self.entries(id).all(|it| awaits_first_start(id, it)).then_some((id, list))
         };
         let (id, list) = self.all().find_map(added_in)?;
@@ -175,6 +175,5 @@ impl<'a> PeerLists<'a> {
 
 /// The member that has any of these peer URLs.
 fn listed_at(list: &Cluster, urls: &[String]) -> Option<NodeId> {
-    let is_there = |it: &Member| it.peer_urls.iter().any(|url| urls.contains(url));
-    list.members.iter().find(|(_, it)| is_there(it)).map(|(id, _)| *id)
+    urls.iter().find_map(|url| list.listed_at(url)).map(|(id, _)| id)
 }

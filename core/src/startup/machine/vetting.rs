@@ -4,8 +4,8 @@
 use super::opening::CORRUPT;
 use super::{Phase, StartMachine};
 use crate::autopilot::{
-    Admission, Fence, FenceWatch, MemberStage, QuarantineReason, Report, Standing, Survey, Wait,
-    admission, ahead_of_own_log, is_abandoned, rival_at_start, silent_peers, upholds_contradiction,
+    Admission, Fence, FenceWatch, MemberStage, QuarantineReason, Standing, Survey, Wait, admission,
+    ahead_of_own_log, is_abandoned, rival_at_start, silent_peers, upholds_contradiction,
     wait_for_place,
 };
 use crate::startup::deference::wait_for_holder;
@@ -223,7 +223,6 @@ impl<D: StartDriver> Vetting<'_, D> {
 /// The member that a leader lists at the URL of a removed one. The leader would take an empty directory there for a lost
 /// volume. So the old files stay, and tell each later start, as after a power failure, to keep out of its way.
 fn successor(survey: &Survey, leader: &String) -> Option<NodeId> {
-    let mut listed = survey.reports.get(leader).and_then(Report::running)?.cluster.members.iter();
-    let found = listed.find(|(_, it)| it.peer_urls.contains(&survey.me) && has_served(it));
-    found.map(|(id, _)| *id)
+    let (id, listed) = survey.reports.get(leader)?.running()?.cluster.listed_at(&survey.me)?;
+    has_served(listed).then_some(id)
 }
