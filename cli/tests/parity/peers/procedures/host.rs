@@ -124,7 +124,8 @@ impl Host {
         if self.program == Program::Autopilot {
             return page().unwrap_or_default().activity;
         }
-        self.log().lines().rfind(|line| line.contains("waiting for")).unwrap_or_default().to_owned()
+        let tells = |line: &&str| ["waiting for", "the alarm"].iter().any(|it| line.contains(it));
+        self.log().lines().rfind(tells).unwrap_or_default().to_owned()
     }
 
     /// Its state and the end of its log, for a failure.

@@ -35,7 +35,8 @@ const SAMPLE: &str = "
     force/exact/autopilot,
     force-plain/skip-3/plain,
     force-plain/skip-3/autopilot,
-    force-plain/return-3/autopilot";
+    force-plain/return-3/autopilot,
+    chart-disaster/return-5/plain";
 
 /// Runs mostly wait.
 const SCRIPTS_AT_ONCE: usize = 8;

@@ -24,6 +24,7 @@ const GLANCE: Duration = Duration::from_secs(3);
 const WALK: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(300);
 const FORCE: &str = "--force-new-cluster";
+const SELF_REPAIR: &str = "--self-repair";
 /// The condition of advice that gives up a cluster. Without it, such advice would end any wait.
 const ONLY_IF_LOST: &str = "only if their data is lost";
 const NOTHING_LEFT: &str = "there is nothing to recover";
@@ -326,8 +327,9 @@ impl Operator<'_> {
         self.success.refusals.insert(refusal.says.clone());
         match advice {
             Advice::Etcdctl(words) => self.run_etcdctl(name, words).await?,
-            Advice::SelfRepair => self.site.host(name).start(&["--self-repair"]).await,
+            Advice::SelfRepair => self.site.host(name).start(&[SELF_REPAIR]).await,
             Advice::ForceSurvivor => Box::pin(self.force_survivor_for(name)).await?,
+            Advice::RepairAlarmed => self.repair_alarmed().await?,
             Advice::Empty => {
                 let host = self.site.host(name);
                 host.stop().await;
@@ -336,6 +338,20 @@ impl Operator<'_> {
             }
         }
         Ok(true)
+    }
+
+    async fn repair_alarmed(&mut self) -> Result<(), String> {
+        for name in self.site.alarmed().await.unwrap_or_default() {
+            self.site.host(name).start(&[SELF_REPAIR]).await;
+            let is_repaired = async || {
+                self.site.keys_at(name).await?;
+                such_that(self.site.alarmed().await?, |hosts| !hosts.contains(&name))
+            };
+            within(TIMEOUT, is_repaired)
+                .await
+                .map_err(|seen| format!("no repair of {name}: {seen}"))?;
+        }
+        Ok(())
     }
 
     async fn has_lost_quorum(&mut self) -> bool {

@@ -26,6 +26,8 @@ pub(super) enum Advice<'a> {
     ForceSurvivor,
     /// Restart the host on an empty data directory.
     Empty,
+    /// Restart the hosts that the alarms name with `--self-repair`.
+    RepairAlarmed,
 }
 
 impl Refusal {
@@ -53,6 +55,7 @@ impl Refusal {
             "--self-repair" => Some(Advice::SelfRepair),
             "--force-new-cluster" => Some(Advice::ForceSurvivor),
             "move their files away" => Some(Advice::Empty),
+            "etcdctl alarm list" => Some(Advice::RepairAlarmed),
             _ => {
                 let command = code_in(message).find(|it| it.starts_with(&self.command))?;
                 command.strip_prefix("etcdctl ").map(Advice::Etcdctl)

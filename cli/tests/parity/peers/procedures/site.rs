@@ -108,6 +108,15 @@ impl Site {
         Err("no host lists the members".into())
     }
 
+    /// The hosts of the members that have an alarm.
+    pub(super) async fn alarmed(&mut self) -> Result<BTreeSet<HostName>, String> {
+        let (addr, mut members) = self.members().await?;
+        let listed = call(&addr, &pb::AlarmRequest::default()).await;
+        let alarms = listed.map_err(|error| error.message().to_owned())?.alarms;
+        members.retain(|member| alarms.iter().any(|alarm| alarm.member_id == member.id));
+        Ok(self.hosts_of(&members))
+    }
+
     /// How many more voters may fail.
     pub(super) async fn failure_tolerance(&mut self) -> Result<usize, String> {
         let (_, members) = self.members().await?;
