@@ -252,6 +252,11 @@ impl Operator<'_> {
         let (serving, failure_tolerance) = match self.model {
             Some(model) => (&model.serving - &self.returned, model.failure_tolerance),
             None => {
+                // A host that is only slow must not lower what is asked of keel.
+                let site = &mut self.site;
+                let all_serve =
+                    async || site.write_everywhere().await.len() == site.running().len();
+                let _ = within(PATIENCE, all_serve).await;
                 let serving = self.write_everywhere().await;
                 (serving, self.site.failure_tolerance().await?)
             }
