@@ -9,6 +9,7 @@
 //! A member that has lost its files comes back under a new id, as `startup/join.rs` explains.
 
 use super::location::locate;
+use super::observations::is_lost;
 use super::standing::has_replacement;
 use super::{MemberStage, Report, Survey, Wait, wait_for_leader};
 use crate::members::{Cluster, Member};
@@ -142,14 +143,27 @@ fn rejoin(survey: &Survey) -> Result<Admission, Wait> {
         let is_declared = survey.own().declared.contains(&survey.me);
         return Err(if is_declared { Wait::Admission } else { Wait::Undeclared });
     };
-    if !leader_lacks_autopilot(survey) && !mutant!(KeepsLostId) {
+    if !must_replace_itself(survey) && !mutant!(KeepsLostId) {
         return Err(Wait::Replacement(survey.me.clone()));
     }
     Ok(Admission::Repair { id, cluster: cluster.clone() })
 }
 
+/// Whether a member that has lost its files cannot count on the leader, and so proposes both changes itself.
+pub(crate) fn must_replace_itself(survey: &Survey) -> bool {
+    leader_lacks_autopilot(survey) || has_operators_learner(survey)
+}
+
+/// Whether the cluster's place for a learner is taken, and may be the operator's to free. The leader adds only learners.
+pub(super) fn has_operators_learner(survey: &Survey) -> bool {
+    let has_plain = survey.reports.values().any(|it| !it.has_autopilot());
+    let members = survey.best_informed().into_iter().flat_map(|it| &it.cluster.members);
+    let mut learners = members.filter(|(id, it)| it.learner && !is_lost(survey, **id, it));
+    learners.any(|(_, it)| has_plain || survey.at(it).is_none())
+}
+
 /// Members without the autopilot name no leader, so all the others must name one of them.
-pub(crate) fn leader_lacks_autopilot(survey: &Survey) -> bool {
+fn leader_lacks_autopilot(survey: &Survey) -> bool {
     let (without, with): (Vec<_>, Vec<_>) =
         survey.running().partition(|(url, _)| survey.reports[*url].declared.is_empty());
     with.iter().all(|(_, follower)| without.iter().any(|(_, it)| it.id == follower.leader))

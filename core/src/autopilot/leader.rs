@@ -1,5 +1,6 @@
 //! What the leader does to bring the membership to its declaration.
 
+use super::admission::has_operators_learner;
 use super::location::{is_unconfirmed, locate};
 use super::observations::{Observations, is_lost};
 use super::{
@@ -226,7 +227,8 @@ impl Decision<'_> {
     fn replace_lost(&self) -> Option<Step> {
         let mut members = self.cluster.members.iter();
         let lost = members.find(|(id, member)| self.needs_new_id(**id, member));
-        lost.map(|(id, _)| Step::Remove(*id, Removal::Lost))
+        lost.filter(|_| !has_operators_learner(self.survey))
+            .map(|(id, _)| Step::Remove(*id, Removal::Lost))
             .or_else(|| self.grow(|url| self.seen.is_vacated(url)))
             .filter(|_| self.has_quorum_without(NodeId::NONE))
     }

@@ -42,7 +42,7 @@ mod wait;
 #[doc(hidden)]
 pub use admission::is_abandoned;
 pub use admission::{Admission, Bootstrap, Origin, admission};
-pub(crate) use admission::{leader_lacks_autopilot, share_request_ids, silent_peers};
+pub(crate) use admission::{must_replace_itself, share_request_ids, silent_peers};
 #[doc(hidden)]
 pub use bootstrap::Descent;
 pub use bootstrap::{REVISION_BUMP, empty_state, first_state, revision_bump, successor};

@@ -114,6 +114,8 @@ fn a_lost_volume_is_replaced_beside_a_plain_member() {
         ("lost", "remove 3: Lost"),
         ("voter=0, lost", "remove 3: Lost"),
         ("lost, empty", "add 103 at m3"),
+        // It could not be added again, so it replaces itself.
+        ("lost learner=0", "waiting for m3 to catch up"),
         ("lost, empty, learner+added, learner+new", "promote 103"),
         // The operator has removed these.
         ("voter, empty", "m2 is plain: add 103 at m3"),

@@ -5,7 +5,7 @@ use super::repairing::Continuity;
 use super::{Phase, StartMachine};
 use crate::autopilot::{
     Admission, Bootstrap, MemberStage, Peers, QuarantineReason, Survey, Wait, admission,
-    leader_lacks_autopilot,
+    must_replace_itself,
 };
 use crate::members::Cluster;
 use crate::raft::ChangeStep;
@@ -173,7 +173,7 @@ impl<'a, D: StartDriver> Vacant<'a, D> {
             }
             // Its old id is removed.
             (Admission::Wait(Wait::Admission), Some(place))
-                if leader_lacks_autopilot(survey) && lists.know(place) =>
+                if must_replace_itself(survey) && lists.know(place) =>
             {
                 self.ask_for(place, lists)
             }
