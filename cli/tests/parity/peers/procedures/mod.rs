@@ -31,11 +31,10 @@ const SAMPLE: &str = "
     replace-live/exact/autopilot,
     new-url/skip-1/autopilot,
     restore/exact/half,
-    restore/skip-2/autopilot,
     force/exact/autopilot,
     force-plain/skip-3/plain,
-    force-plain/skip-3/autopilot,
     force-plain/return-3/autopilot,
+    chart-disaster/skip-3/autopilot,
     chart-disaster/return-5/plain";
 
 /// Runs mostly wait.

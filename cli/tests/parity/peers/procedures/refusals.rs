@@ -54,7 +54,7 @@ impl Refusal {
         match self.command.as_str() {
             "--self-repair" => Some(Advice::SelfRepair),
             "--force-new-cluster" => Some(Advice::ForceSurvivor),
-            "move their files away" => Some(Advice::Empty),
+            "move their files away" | "empty this one" => Some(Advice::Empty),
             "etcdctl alarm list" => Some(Advice::RepairAlarmed),
             _ => {
                 let command = code_in(message).find(|it| it.starts_with(&self.command))?;
