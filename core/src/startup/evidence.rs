@@ -1,5 +1,6 @@
 //! New or wiped? A member with an empty directory may have lost votes and entries that others count on. Only
-//! its peers can tell, and any one of them may lag behind. So one voice makes it wiped, and it is new only by the word of all.
+//! its peers can tell, and any one of them may lag behind. So one voice makes it wiped, and it is new only by the
+//! word of all.
 
 use super::awaits_first_start;
 use crate::members::{Cluster, Member};
