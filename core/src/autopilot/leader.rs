@@ -2,7 +2,7 @@
 
 use super::admission::has_operators_learner;
 use super::location::{is_unconfirmed, locate};
-use super::observations::{Observations, is_lost};
+use super::observations::{SurveyMemory, is_lost};
 use super::{
     DesiredMembership, Health, MemberStage, Report, Running, Signs, Survey, Wait, majority,
     wait_for_leader,
@@ -30,7 +30,7 @@ const ADDRESS_PATIENCE: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub struct Autopilot {
     election: Duration,
-    seen: Observations,
+    seen: SurveyMemory,
     /// By URL, the last reports of members that are recovering the cluster.
     recovering: BTreeMap<String, Report>,
     /// By URL, when members were last found at a new address.
@@ -201,7 +201,7 @@ impl Autopilot {
 
 /// What one decision rests on.
 struct Decision<'a> {
-    seen: &'a Observations,
+    seen: &'a SurveyMemory,
     now: Instant,
     patience: Duration,
     me: &'a Running,

@@ -14,7 +14,7 @@ use alloc::string::String;
 
 /// What the last survey has shown, and since when.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Observations {
+pub(super) struct SurveyMemory {
     /// The highest commit index of the last survey.
     committed: Index,
     pub(super) health: Health,
@@ -39,7 +39,7 @@ pub(super) struct Observations {
     pub(super) learner: (String, Instant),
 }
 
-impl Observations {
+impl SurveyMemory {
     pub(super) fn observe(&mut self, now: Instant, survey: &Survey, signs: &Signs) {
         let nobody = Running::default();
         let informed @ Running { cluster, .. } = survey.best_informed().unwrap_or(&nobody);
