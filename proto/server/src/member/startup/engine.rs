@@ -42,19 +42,16 @@ const PEER_INPUTS_MAX: usize = 4096;
 /// Requests to the leader that may wait to be forwarded.
 const LEADER_CALLS_MAX: usize = 4096;
 
-/// What the rest of the server needs of the driver.
-#[derive(Debug)]
-pub(super) struct Engine {
-    /// The handle to the node.
-    pub(super) handle: Handle,
-    /// What the services know about the member.
-    pub(super) info: Arc<MemberInfo>,
+/// The driver, and what must end after it.
+pub(super) struct Engine<H> {
+    pub(super) driver: Driver<H>,
     /// Tells the driver to write its last checkpoint and end.
     pub(super) finish: Stop,
     /// Sends trace spans to the collector. It must finish after the last call.
     pub(super) collector: Option<Collector>,
     /// Ends the archive's thread after the driver.
     pub(super) archive: Option<ArchiveEnd>,
+    pub(super) audit: AuditLog,
 }
 
 /// What the parts of an engine are made from.
@@ -80,7 +77,7 @@ impl<H: ServerRuntime> EngineBuilder<'_, H> {
         pilot: Option<&mut Pilot>,
         recorder: OpenRecorder<'_>,
         hubs: Vec<HubHandle>,
-    ) -> Result<(Engine, PeerServices, Driver<H>), Failure> {
+    ) -> Result<(Engine<H>, PeerServices, Arc<MemberInfo>), Failure> {
         let EngineBuilder { config, host, seed, logger, metrics, .. } = *self;
         let audit = self.open_audit_log()?;
         let routes = pilot.as_ref().map(|pilot| pilot.routes.clone()).unwrap_or_default();
@@ -104,8 +101,9 @@ impl<H: ServerRuntime> EngineBuilder<'_, H> {
         let (inputs, peer_inputs) = mpsc::channel(PEER_INPUTS_MAX);
         let mut others = initial_cluster.members;
         others.remove(&mine.id);
+        let peer_urls = config.advertise_peer_urls.clone().into();
         let mut peers = PeerServices {
-            me: self.peer_identity(&mine),
+            me: PeerIdentity { cluster: mine.cluster_id, member: mine.id, peer_urls },
             handle: handle.clone(),
             initial_peers: others.keys().copied().collect(),
             inputs,
@@ -123,13 +121,13 @@ impl<H: ServerRuntime> EngineBuilder<'_, H> {
             files,
             (requests, publisher),
             (links, peer_inputs),
-            (self.notes(&mine, audit), HealthLog::new(logger.clone(), mine.election)),
+            (self.notes(&mine, audit.clone()), HealthLog::new(logger.clone(), mine.election)),
             Shutdown::new(config, finish.clone(), self.stop.clone(), Ticket(handle.next_id())),
         )
         .with_shadow(config.shadow.clone());
         metrics.gates(&config.gates);
         metrics.switches(&config.switches());
-        Ok((Engine { handle, info, finish, collector, archive }, peers, driver))
+        Ok((Engine { driver, finish, collector, archive, audit }, peers, info))
     }
 
     /// Opens the audit log, if there is one.
@@ -287,11 +285,6 @@ impl<H: ServerRuntime> EngineBuilder<'_, H> {
         let turn = turn.map(|turn| (turn, config.unarchived_bytes_max()));
         let scrubber = Scrubber::new(logger, metrics);
         MemberFiles::new(host.runtime.clone(), planner, disk, rollback, turn, scrubber)
-    }
-
-    fn peer_identity(&self, mine: &keel_core::Config) -> PeerIdentity {
-        let peer_urls = self.config.advertise_peer_urls.clone().into();
-        PeerIdentity { cluster: mine.cluster_id, member: mine.id, peer_urls }
     }
 
     /// The links to the `others`. Adds to `peers` the shards that read their streams.

@@ -8,18 +8,14 @@
 use super::engine::{Engine, EngineBuilder};
 use crate::admission::{Admission, Supervisor};
 use crate::api::Redirection;
-use crate::member::archive::ArchiveEnd;
 use crate::member::autopilot::{PeerHost, Pilot, PilotEnd};
 use crate::member::config::MemberConfig;
-use crate::member::driver::Driver;
 use crate::member::driver::recorder::OpenRecorder;
 use crate::member::listen::early_ports::Handover;
 use crate::member::listen::shard::{Ready, Shard, ShardResults};
-use crate::member::monitor::collector::Collector;
 use crate::member::monitor::corruption::Corruption;
 use crate::member::monitor::{holders, memory_limit};
 use crate::member::runtime::ServerRuntime;
-use crate::telemetry::audit::AuditLog;
 use crate::{Handle, HubHandle, Metrics, Services};
 use keel_host::disk::{Disk, into_storage};
 use keel_host::{AnyHost, Failure, Logger, Stop};
@@ -59,16 +55,11 @@ pub struct RunningServer<R, D> {
     /// Sends requests to the server without a connection.
     pub handle: Handle,
     stop: Stop,
-    driver: Driver<R>,
-    /// Tells the driver to write its last checkpoint and end.
-    finish: Stop,
+    engine: Engine<R>,
     /// The results of the shards.
     results: mpsc::UnboundedReceiver<Result<(), Failure>>,
     /// How many report there: the shards, and the autopilot. A shard serves peers beyond that.
     reporters: usize,
-    collector: Option<Collector>,
-    archive: Option<ArchiveEnd>,
-    audit: AuditLog,
     autopilot: Option<PilotEnd>,
     host: R,
     /// Released programs name the type of their disk.
@@ -105,8 +96,8 @@ pub async fn start_member<R: ServerRuntime, D: Disk>(
         stop: &stop,
     };
     let engine = builder.build(into_storage(disk), pilot.as_mut(), recorder, hubs.clone());
-    let (engine, peers, driver) = engine.await?;
-    let Engine { handle, info, finish, collector, archive } = engine;
+    let (engine, peers, info) = engine.await?;
+    let handle = peers.handle.clone();
     host.spawn(holders::release_views(
         admission.clone(),
         handle.clone(),
@@ -188,21 +179,8 @@ pub async fn start_member<R: ServerRuntime, D: Disk>(
         let supervisor = Supervisor::new(&admission, shards * listeners, logger.clone());
         host.supervise(supervisor, config.limits.memory_bytes, &logger);
     }
-    let audit = info.audit.clone();
-    Ok(RunningServer {
-        handle,
-        stop,
-        driver,
-        finish,
-        results,
-        reporters,
-        collector,
-        archive,
-        audit,
-        autopilot,
-        host,
-        disk: PhantomData,
-    })
+    let disk = PhantomData;
+    Ok(RunningServer { handle, stop, engine, results, reporters, autopilot, host, disk })
 }
 
 impl<R: ServerRuntime, D: Disk> RunningServer<R, D> {
@@ -213,20 +191,20 @@ impl<R: ServerRuntime, D: Disk> RunningServer<R, D> {
     ///
     /// The failure that has ended the server, unless it was told to stop.
     pub async fn run(self) -> Result<(), Failure> {
-        let (mut driver, time) = (self.driver, self.host.time());
+        let (mut driver, finish, time) = (self.engine.driver, self.engine.finish, self.host.time());
         let mut result =
-            supervise(driver.run(), &self.finish, self.results, self.reporters, &self.stop).await;
+            supervise(driver.run(), &finish, self.results, self.reporters, &self.stop).await;
         if let Some(autopilot) = self.autopilot {
             result = driver.pass_files_to(autopilot, result);
         }
         drop(driver);
-        if let Some(archive) = self.archive {
+        if let Some(archive) = self.engine.archive {
             archive.finish(time).await;
         }
-        if let Some(collector) = self.collector {
+        if let Some(collector) = self.engine.collector {
             collector.finish(time).await;
         }
-        self.audit.finish(time).await;
+        self.engine.audit.finish(time).await;
         result
     }
 }
