@@ -107,22 +107,15 @@ impl Registry {
             let (key, range_end) =
                 (format!("{dir}/members/").into(), format!("{dir}/members0").into());
             let all = pb::RangeRequest { key, range_end, ..Default::default() };
-            let mut found = RegisteredMembers::of(
-                kv.range(with_token(&token, all.clone())).await?.into_inner(),
-                size,
-                &mine,
-            )?;
-            if !found.members.iter().any(|member| member == urls) {
-                let (key, value) = (mine.clone().into(), urls.to_owned().into());
-                let put = pb::PutRequest { key, value, ..Default::default() };
-                kv.put(with_token(&token, put)).await?;
-                found = RegisteredMembers::of(
-                    kv.range(with_token(&token, all)).await?.into_inner(),
-                    size,
-                    &mine,
-                )?;
+            let listed = kv.range(with_token(&token, all.clone())).await?.into_inner();
+            let found = RegisteredMembers::of(listed, size, &mine)?;
+            if found.members.iter().any(|member| member == urls) {
+                return Ok(found);
             }
-            Ok(found)
+            let (key, value) = (mine.clone().into(), urls.to_owned().into());
+            kv.put(with_token(&token, pb::PutRequest { key, value, ..Default::default() })).await?;
+            let listed = kv.range(with_token(&token, all)).await?.into_inner();
+            RegisteredMembers::of(listed, size, &mine)
         };
         host.time().within(self.request_timeout, asked).await.map_err(io::Error::from)?
     }
@@ -180,11 +173,7 @@ struct RegisteredMembers {
 }
 
 impl RegisteredMembers {
-    fn of(
-        found: pb::RangeResponse,
-        size: usize,
-        mine: &str,
-    ) -> Result<RegisteredMembers, AttemptError> {
+    fn of(found: pb::RangeResponse, size: usize, mine: &str) -> Result<Self, AttemptError> {
         let mut all = found.kvs;
         all.sort_by_key(|member| member.create_revision);
         all.truncate(size);
