@@ -19,6 +19,7 @@ use keel_core::autopilot::{
     Running,
 };
 use keel_core::members::Cluster;
+use keel_core::startup::OperatorRequests;
 use keel_core::{Instant, NodeId};
 use keel_host::{Host, Time};
 use keel_wire::messages::autopilot::{
@@ -66,10 +67,8 @@ pub(in crate::member) struct Exchange {
     pub(super) is_drained: Cell<bool>,
     /// The best survivor, if the last survey has found the majority lost.
     pub(super) best_survivor: RefCell<Option<String>>,
-    /// Whether an operator has asked for a recovery since.
-    pub(super) must_recover: Cell<bool>,
-    /// Whether an operator has confirmed its new peer URL since the last survey.
-    pub(super) is_move_confirmed: Cell<bool>,
+    /// What an operator has asked for, until a start takes it.
+    pub(super) requests: RefCell<OperatorRequests>,
     pub(super) verdict: Cell<Option<Verdict>>,
 }
 
@@ -123,8 +122,7 @@ impl Exchange {
             settings: Cell::default(),
             is_drained: Cell::new(false),
             best_survivor: RefCell::default(),
-            must_recover: Cell::new(false),
-            is_move_confirmed: Cell::new(false),
+            requests: RefCell::default(),
             verdict: Cell::new(None),
         }
     }
@@ -346,14 +344,14 @@ impl Exchange {
         if self.report().running().is_none_or(|it| format!("{:x}", it.cluster.id) != cluster) {
             return (StatusCode::CONFLICT, "this is no member of the named cluster".into());
         }
-        self.is_move_confirmed.set(true);
+        self.requests.borrow_mut().move_here = true;
         (StatusCode::ACCEPTED, "this member runs at its new peer URL".into())
     }
 
     fn ask_for_recovery(&self, cluster: &str) -> (StatusCode, String) {
         let own = self.report().running().map(|it| format!("{:x}", it.cluster.id));
         let refusal = match (own, &*self.best_survivor.borrow()) {
-            _ if self.must_recover.get() => None,
+            _ if self.requests.borrow().recovery => None,
             (None, _) => Some("this member has no state to recover from"),
             (Some(own), _) if own != cluster => {
                 Some("this member belongs to another cluster than the one named")
@@ -366,7 +364,7 @@ impl Exchange {
         if let Some(why) = refusal {
             return (StatusCode::CONFLICT, why.into());
         }
-        self.must_recover.set(true);
+        self.requests.borrow_mut().recovery = true;
         self.stop_for_recovery();
         (StatusCode::ACCEPTED, "this member becomes a new cluster".into())
     }
@@ -374,7 +372,7 @@ impl Exchange {
     /// Only a start can replace the files, so a member that runs starts again.
     pub(super) fn stop_for_recovery(&self) {
         if matches!(*self.source.borrow(), ReportSource::Running(_)) {
-            self.must_recover.set(true);
+            self.requests.borrow_mut().recovery = true;
             self.report_from(ReportSource::Starting(MemberStage::Recovering));
         }
     }

@@ -24,8 +24,6 @@ pub(super) struct Copies {
     /// As the last survey has judged them.
     pub(super) statuses: RefCell<Vec<CopyStatus>>,
     may_restore: Cell<bool>,
-    /// The one that an operator wants back.
-    pub(super) requested: Cell<Option<u32>>,
     list_due: Cell<Instant>,
     /// After a failure, pruning waits for the next listing.
     has_failed: Cell<bool>,
@@ -101,11 +99,6 @@ impl Pilot {
         self.exchange.copies.reached.get()
     }
 
-    /// The copy that an operator has asked for since the last call.
-    pub(super) fn take_requested_copy(&self) -> Option<u32> {
-        self.exchange.copies.requested.take()
-    }
-
     /// The deployment's clusters that this member has held or heard of.
     pub(in crate::member) fn known_clusters(&self) -> Vec<NodeId> {
         let heard = self.last_survey.iter().flat_map(Survey::running).map(|(_, it)| it.cluster.id);
@@ -160,10 +153,11 @@ impl Exchange {
         is_deletion: bool,
     ) -> (StatusCode, String) {
         let (copies, number) = (&self.copies, number.parse().ok());
+        let is_recovering =
+            self.requests.borrow().copy.is_some() || self.report().stage == MemberStage::Recovering;
         let refusal = if !copies.stored.borrow().iter().any(|it| Some(it.number) == number) {
             "this member has no such copy"
-        } else if copies.requested.get().is_some() || self.report().stage == MemberStage::Recovering
-        {
+        } else if is_recovering {
             "this member is recovering the cluster: try again later"
         } else if is_deletion {
             return match copies.update(number).await {
@@ -171,7 +165,7 @@ impl Exchange {
                 Err(why) => (StatusCode::INTERNAL_SERVER_ERROR, why),
             };
         } else if copies.may_restore.get() {
-            copies.requested.set(number);
+            self.requests.borrow_mut().copy = number;
             self.stop_for_recovery();
             return (StatusCode::ACCEPTED, "the copy becomes a new cluster".into());
         } else {

@@ -48,8 +48,7 @@ impl Pilot {
         self.exchange.set_claim(ClaimStage::Running);
         self.surveyor.signs.has_foreign_files = false;
         // A request that came too late for the start must not take effect with a later recovery.
-        self.take_requested_copy();
-        self.exchange.must_recover.set(false);
+        self.exchange.requests.take();
         self.exchange.best_survivor.take();
         let (cluster, restart) = (handle.latest().cluster.id, self.settings.restart.clone());
         let (exchange, logger) = (self.exchange(), self.logger.clone());
@@ -73,7 +72,7 @@ impl Pilot {
     /// Returns when the member must start again.
     async fn run(&mut self, handle: &Handle) {
         let mut drained = None;
-        while !self.exchange.must_recover.get() {
+        while !self.exchange.requests.borrow().recovery {
             let Some(survey) = self.survey_as_member(handle).await else { return };
             let (now, desired) =
                 (self.host.time().now(), handle.latest().desired_membership().cloned());
@@ -311,15 +310,13 @@ impl PilotEnd {
         disk: &mut dyn Storage,
         last: (Term, Index),
     ) -> Result<(), Failure> {
+        let requests = *self.exchange.requests.borrow();
         match self.exchange.verdict.get() {
             Some(Verdict::Replaced) => self.retire(disk, QuarantineReason::Replaced, last),
             Some(Verdict::Record(stage)) => record(disk, stage),
-            None if self.exchange.must_recover.get() => {
+            None if requests.recovery => {
                 let at = self.exchange.host.time().unix().as_secs();
-                record(
-                    disk,
-                    StartStage::Consent { at, copy: self.exchange.copies.requested.get() },
-                )?;
+                record(disk, StartStage::Consent { at, copy: requests.copy })?;
                 self.restart.trigger();
                 Ok(())
             }

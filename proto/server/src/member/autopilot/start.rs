@@ -97,9 +97,10 @@ impl Pilot {
         self.exchange.best_survivor.replace(survivor.cloned());
         self.last_survey = Some(survey.clone());
         let elections = self.host.time().now().0 / Instant(0).after(self.interval * 2).0.max(1);
-        requests.copy = self.take_requested_copy().or(requests.copy);
-        requests.move_here |= self.exchange.is_move_confirmed.take();
-        requests.recovery |= self.exchange.must_recover.take();
+        let new = self.exchange.requests.take();
+        requests.copy = new.copy.or(requests.copy);
+        requests.move_here |= new.move_here;
+        requests.recovery |= new.recovery;
         Surveyed { survey, has_listened, elections, signs }
     }
 
@@ -132,7 +133,7 @@ impl Pilot {
 
     async fn until_unwanted(&mut self, handle: &Handle) {
         let id = handle.status().id;
-        while self.exchange.copies.requested.get().is_none() {
+        while self.exchange.requests.borrow().copy.is_none() {
             // The leader waits for a learner that fetches, however long that takes.
             let is_fetching = !handle.is_snapshot_refused();
             self.announce(MemberStage::Empty { id, has_served: true, is_fetching });
@@ -150,7 +151,7 @@ impl Pilot {
             self.show(&survey, None, activity);
             self.pause().await;
         }
-        self.exchange.must_recover.set(true);
+        self.exchange.requests.borrow_mut().recovery = true;
     }
 
     /// The member list of a member that has joined, until it has its own.
