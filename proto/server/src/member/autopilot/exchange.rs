@@ -57,7 +57,7 @@ pub(in crate::member) struct Exchange {
     callers: RefCell<BTreeMap<String, CallingPeer>>,
     pub(super) claims: RefCell<Claims>,
     pub(super) mark: Cell<ProcessMark>,
-    pub(super) routes: SharedRoutes,
+    pub(in crate::member) routes: SharedRoutes,
     /// By peer URL, where declared members have last answered.
     last_addresses: RefCell<BTreeMap<String, SocketAddr>>,
     /// The peer URLs of those that were found at a new address since the last survey.
@@ -103,6 +103,7 @@ impl Exchange {
     ) -> Self {
         let timeout = election + Duration::from_secs(1);
         let (round, deployment) = (timeout + election, config.deployment.stamp());
+        let requests_auth = config.root_password.is_some();
         Exchange {
             host,
             url: url.to_owned(),
@@ -119,7 +120,7 @@ impl Exchange {
             routes: SharedRoutes::default(),
             last_addresses: RefCell::default(),
             moved: RefCell::default(),
-            settings: Cell::default(),
+            settings: Cell::new(MemberSettings { requests_auth, rollback: None }),
             is_drained: Cell::new(false),
             best_survivor: RefCell::default(),
             requests: RefCell::default(),

@@ -26,10 +26,9 @@ pub(super) use quarantine::{label_files, label_of, outcome};
 pub(super) use running::PilotEnd;
 
 use super::config::{AutopilotConfig, Config};
-use super::links::SharedRoutes;
 use keel_core::NodeId;
 use keel_core::autopilot::{
-    Autopilot, DesiredMembership, FenceWatch, MemberSettings, Peers, RecoveryWatch, Survey,
+    Autopilot, DesiredMembership, FenceWatch, Peers, RecoveryWatch, Survey,
 };
 use keel_core::members::Cluster;
 use keel_core::rng::Rng;
@@ -43,7 +42,7 @@ use survey::Surveyor;
 pub(super) struct Pilot {
     host: PeerHost,
     settings: AutopilotConfig,
-    exchange: Rc<Exchange>,
+    pub(super) exchange: Rc<Exchange>,
     surveyor: Surveyor,
     autopilot: Autopilot,
     recovery: RecoveryWatch,
@@ -51,7 +50,6 @@ pub(super) struct Pilot {
     /// That of the running member in its first survey.
     first_revision: Option<i64>,
     gate: ClientGate,
-    pub(super) routes: SharedRoutes,
     /// The pause between two surveys.
     interval: Duration,
     /// The id that the member takes if it gives up its files.
@@ -65,12 +63,7 @@ pub(super) struct Pilot {
 
 impl Pilot {
     /// The autopilot of a member, if it has one.
-    pub(super) fn new(
-        config: &Config,
-        host: &PeerHost,
-        seed: u64,
-        logger: &Logger,
-    ) -> Option<Self> {
+    pub(super) fn new(config: &Config, host: PeerHost, seed: u64, logger: &Logger) -> Option<Self> {
         let (settings, election) = (config.autopilot.clone()?, config.node.election);
         let url = config.advertise_peer_urls.first().expect("a member advertises a peer URL");
         // The node draws from the seed itself, and the start from its complement.
@@ -78,12 +71,9 @@ impl Pilot {
         let next_id = draw_id(&mut random);
         let exchange =
             Rc::new(Exchange::new(host.clone(), url, &settings, election, random.next_u64()));
-        let requests_auth = settings.root_password.is_some();
-        exchange.settings.set(MemberSettings { requests_auth, rollback: None });
         Some(Pilot {
-            host: host.clone(),
+            host,
             surveyor: Surveyor::default(),
-            routes: exchange.routes.clone(),
             exchange,
             autopilot: Autopilot::new(election),
             gate: ClientGate::default(),
@@ -118,7 +108,7 @@ impl Pilot {
         let now = self.host.time().now();
         self.exchange.moved.take().into_iter().for_each(|url| self.autopilot.on_moved(now, url));
         self.autopilot.complete(&mut survey);
-        self.routes.observe(&survey);
+        self.exchange.routes.observe(&survey);
         self.autopilot.observe_with(now, &survey, &self.surveyor.signs);
         let size = committed.map_or(0, |it| it.peers.len()).max(survey.own().declared.len());
         self.review_copies(&survey, size);

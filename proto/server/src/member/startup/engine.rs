@@ -80,7 +80,7 @@ impl<H: ServerRuntime> EngineBuilder<'_, H> {
     ) -> Result<(Engine<H>, PeerServices, Arc<MemberInfo>), Failure> {
         let EngineBuilder { config, host, seed, logger, metrics, .. } = *self;
         let audit = self.open_audit_log()?;
-        let routes = pilot.as_ref().map(|pilot| pilot.routes.clone()).unwrap_or_default();
+        let routes = pilot.as_ref().map(|it| it.exchange.routes.clone()).unwrap_or_default();
         let any_host = host.erased();
         let load = actions::load(config, &any_host, pilot, seed, &host.runtime, &mut *disk, logger);
         let (state, rollback) = Box::pin(load).await?;

@@ -84,7 +84,7 @@ pub async fn start_member<R: ServerRuntime, D: Disk>(
     let (hubs, calls): (Vec<_>, Vec<_>) =
         HubHandle::for_shards(config.shards, seed).into_iter().unzip();
     let peer_host = PeerHost::new(host.clone());
-    let mut pilot = Pilot::new(config, &peer_host.erased(), seed, &logger);
+    let mut pilot = Pilot::new(config, peer_host.erased(), seed, &logger);
     let admission = Admission::new(config.limits.memory_bytes, Some(metrics.held_back()));
     let builder = EngineBuilder {
         config,
