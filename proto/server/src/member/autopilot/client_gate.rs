@@ -5,7 +5,7 @@ use crate::Services;
 use crate::api::ServiceContext;
 use crate::member::config::RootPassword;
 use keel_core::auth::ROOT;
-use keel_core::autopilot::{AuthSetupStep, MemberSettings};
+use keel_core::autopilot::{AuthSetupStep, MemberSettings, Survey};
 use keel_host::{Host, Logger, Stop, Time};
 use keel_wire::messages::wire::etcdserverpb::{self as pb, AuthService};
 use std::time::Duration;
@@ -51,7 +51,9 @@ impl Pilot {
     pub(in crate::member) fn admit_clients(&self, services: &Services, stop: Stop) -> ClientGate {
         let (exchange, opened) = (self.exchange(), self.gate.opened.clone());
         let own = services.view().cluster;
-        let cluster = self.informed_cluster().filter(|_| own.members.is_empty()).unwrap_or(&own);
+        // A member that has joined has no list of its own yet.
+        let informed = self.last_survey.as_ref().and_then(Survey::best_informed);
+        let cluster = informed.filter(|_| own.members.is_empty()).map_or(&*own, |it| &it.cluster);
         if !self.surveyor.settings().requires_auth(exchange.settings.get(), cluster) {
             opened.trigger();
             return self.gate.clone();

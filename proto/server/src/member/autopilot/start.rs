@@ -23,17 +23,15 @@ impl Pilot {
     }
 
     pub(in crate::member) fn withdraw(&self, is_withdrawn: bool) {
-        self.exchange.set_claim(if is_withdrawn {
-            ClaimStage::Withdrawn
-        } else {
-            ClaimStage::Starting
-        });
+        let stage = if is_withdrawn { ClaimStage::Withdrawn } else { ClaimStage::Starting };
+        self.exchange.set_claim(stage);
     }
 
-    /// Notes whether the files that were read have last run in another deployment.
-    pub(in crate::member) fn check_stamp(&mut self, disk: &dyn StartRecord) {
+    /// Notes whether the files that were read have last run in another deployment, and reports their rollback mode.
+    pub(in crate::member) fn note_files(&mut self, disk: &dyn StartRecord, rollback: Option<u64>) {
         let own = self.settings.deployment.stamp();
         self.surveyor.signs.has_foreign_files = disk.deployment_stamp().is_some_and(|it| it != own);
+        self.exchange.settings.update(|it| MemberSettings { rollback, ..it });
     }
 
     /// Makes the files this deployment's. A full disk must not keep the member from running.
@@ -64,15 +62,6 @@ impl Pilot {
             revision: i64::from(is_unwritten(boot)),
             ..Running::default()
         }));
-    }
-
-    /// Reports the rollback mode of the member that the files hold.
-    pub(in crate::member) fn announce_rollback(&self, rollback: Option<u64>) {
-        self.exchange.settings.update(|it| MemberSettings { rollback, ..it });
-    }
-
-    pub(in crate::member) fn own_rollback(&self) -> Option<u64> {
-        self.exchange.settings.get().rollback
     }
 
     /// The rollback mode for a new state of this cluster.
@@ -152,11 +141,6 @@ impl Pilot {
             self.pause().await;
         }
         self.exchange.requests.borrow_mut().recovery = true;
-    }
-
-    /// The member list of a member that has joined, until it has its own.
-    pub(super) fn informed_cluster(&self) -> Option<&Cluster> {
-        Some(&self.last_survey.as_ref()?.best_informed()?.cluster)
     }
 
     /// A flag never replaces data. It would take effect after a total loss, so the cluster is not at rest.

@@ -221,7 +221,7 @@ impl StartDriver for Starter<'_> {
     }
 
     async fn recover(&mut self, id: NodeId, cluster: u64) -> Result<FirstFiles, Failure> {
-        let ReadMember { boot, owner, .. } =
+        let ReadMember { boot, owner, rollback, .. } =
             self.kept.member.take().expect("the survivor was read");
         let mut state = Checkpoint::clone(&after_whole_log(&boot, owner.1));
         if self.holds_copy()? {
@@ -238,7 +238,7 @@ impl StartDriver for Starter<'_> {
         let files = self.new_cluster(id, cluster, members, &state);
         self.make_room_for(&files).await.map_err(|it| Failure::new(self.lack_of_room(it)))?;
         // The survivor keeps its own mode.
-        Ok(FirstFiles { rollback: self.pilot().own_rollback(), ..files })
+        Ok(FirstFiles { rollback: rollback.mode(self.config, &boot), ..files })
     }
 
     async fn install(&mut self, files: FirstFiles) -> Result<(), Failure> {
@@ -410,8 +410,7 @@ impl<'a> Starter<'a> {
         }
         let member = ReadMember::new(*files, self.owner(), self.disk, config, logger)?;
         if let Some(pilot) = &mut self.pilot {
-            pilot.check_stamp(self.disk);
-            pilot.announce_rollback(member.rollback.mode(config, &member.boot));
+            pilot.note_files(self.disk, member.rollback.mode(config, &member.boot));
         }
         (self.kept.label.cluster, self.kept.label.last) =
             (member.owner.0, member.boot.last_entry());
