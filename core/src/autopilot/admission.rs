@@ -137,9 +137,9 @@ fn rejoin(survey: &Survey) -> Result<Admission, Wait> {
     }
     let cluster =
         &led().max_by_key(|it| it.applied).ok_or_else(|| wait_for_leader(survey))?.cluster;
-    let mine = cluster.members.iter().find(|(_, member)| member.peer_urls.contains(&survey.me));
     // One that has moved away from here has lost nothing.
-    let Some((&id, _)) = mine.filter(|(id, _)| locate(survey, **id).is_none()) else {
+    let mine = cluster.listed_at(&survey.me).filter(|(id, _)| locate(survey, *id).is_none());
+    let Some((id, _)) = mine else {
         let is_declared = survey.own().declared.contains(&survey.me);
         return Err(if is_declared { Wait::Admission } else { Wait::Undeclared });
     };
@@ -165,7 +165,7 @@ pub(super) fn has_operators_learner(survey: &Survey) -> bool {
 /// Members without the autopilot name no leader, so all the others must name one of them.
 fn leader_lacks_autopilot(survey: &Survey) -> bool {
     let (without, with): (Vec<_>, Vec<_>) =
-        survey.running().partition(|(url, _)| survey.reports[*url].declared.is_empty());
+        survey.running().partition(|(url, _)| !survey.reports[*url].has_autopilot());
     with.iter().all(|(_, follower)| without.iter().any(|(_, it)| it.id == follower.leader))
 }
 

@@ -149,7 +149,7 @@ impl Survey {
     }
 
     /// Those of them that are in a member's cluster, with that member.
-    pub(super) fn fellows(&self, member: &Running) -> impl Iterator<Item = (&String, &Running)> {
+    pub(crate) fn fellows(&self, member: &Running) -> impl Iterator<Item = (&String, &Running)> {
         self.running().filter(|(_, it)| it.cluster.id == member.cluster.id)
     }
 

@@ -359,19 +359,14 @@ pub(super) fn manual_restore_wait(survey: &Survey) -> Option<String> {
     if entry.name.is_empty() || !entry.client_urls.is_empty() || own.last.0 > Term(1) {
         return None;
     }
-    let is_in_the_way = |url: &&String| {
-        let is_listed = own.cluster.members.values().any(|it| it.peer_urls.contains(url));
-        match survey.reports.get(*url).map(|report| &report.stage) {
-            Some(MemberStage::Empty { is_fetching: false, .. }) => false,
-            Some(MemberStage::Running(it)) if it.cluster.id == own.cluster.id => false,
-            Some(MemberStage::Running(it)) if it.leader != NodeId::NONE => true,
-            _ => !is_listed,
-        }
+    let is_in_the_way = |url: &&String| match survey.reports.get(*url).map(|report| &report.stage) {
+        Some(MemberStage::Empty { is_fetching: false, .. }) => false,
+        Some(MemberStage::Running(it)) if it.cluster.id == own.cluster.id => false,
+        Some(MemberStage::Running(it)) if it.is_led() => true,
+        _ => own.cluster.listed_at(url).is_none(),
     };
     let urls: Vec<_> = survey.own().declared.iter().filter(is_in_the_way).cloned().collect();
-    let has_begun = survey
-        .running()
-        .any(|(_, it)| it.cluster.id == own.cluster.id && it.leader != NodeId::NONE);
+    let has_begun = survey.fellows(own).any(|(_, it)| it.is_led());
     (!urls.is_empty() && !has_begun).then(|| {
         format!(
             "waiting for the other members to be empty: this data directory was restored as a new \

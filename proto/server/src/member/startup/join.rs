@@ -29,9 +29,8 @@ pub(super) fn initial_flags(config: &Config) -> InitialFlags {
 
 /// Queries the other initial members in turn until one responds.
 async fn fetch_members(host: &AnyHost, config: &Config, patience: Duration) -> Option<Cluster> {
-    let mine: BTreeSet<&String> = config.advertise_peer_urls.iter().collect();
     let all = config.cluster.members.values().flat_map(|member| &member.peer_urls);
-    let others: BTreeSet<&String> = all.filter(|url| !mine.contains(url)).collect();
+    let others: BTreeSet<_> = all.filter(|url| !config.advertise_peer_urls.contains(url)).collect();
     for url in others {
         if let Some(list) = ask_at(host, url, patience).await.and_then(|report| report.list) {
             return Some(list);
