@@ -39,14 +39,11 @@ mod standing;
 mod tests;
 mod wait;
 
-#[doc(hidden)]
-pub use admission::is_abandoned;
-pub use admission::{Admission, Bootstrap, Origin, admission};
+pub use admission::{Admission, Bootstrap, Origin, admission, is_abandoned};
 pub(crate) use admission::{must_replace_itself, share_request_ids, silent_peers};
 #[doc(hidden)]
 pub use bootstrap::Descent;
 pub use bootstrap::{REVISION_BUMP, empty_state, first_state, revision_bump, successor};
-#[doc(hidden)]
 pub use claims::{Claim, ClaimStage, Claims, Contest};
 #[allow(deprecated, reason = "programs that use it are told")]
 pub use compat::{Declaration, Founding, founded};
