@@ -125,7 +125,7 @@ impl<'a, D: StartDriver> Vacant<'a, D> {
         Ok(match (deferred, added) {
             (Some(reason), _) if admission != Admission::DrawId => Move::Wait(reason),
             (_, Some(added)) if admission != Admission::DrawId => Move::TakeId(added),
-            _ => self.follow(admission, (&survey, &lists), has_listened).await,
+            _ => self.follow(admission, &survey, has_listened).await,
         })
     }
 
@@ -149,17 +149,13 @@ impl<'a, D: StartDriver> Vacant<'a, D> {
         })
     }
 
-    async fn follow(
-        &mut self,
-        admission: Admission,
-        (survey, lists): (&Survey, &PeerLists<'_>),
-        has_listened: bool,
-    ) -> Move {
+    async fn follow(&mut self, admission: Admission, survey: &Survey, has_listened: bool) -> Move {
         if matches!(admission, Admission::Wait(_) | Admission::DrawId) {
             self.backoff = Backoff::default();
         } else if let Some(reason) = self.backoff.skip() {
             return Move::Wait(reason);
         }
+        let lists = &PeerLists::of_survey(survey);
         match (admission, self.vacancy.place) {
             (Admission::DrawId, _) => Move::TakeId(self.start.draw_id()),
             (Admission::Join { from, .. }, _) => {
