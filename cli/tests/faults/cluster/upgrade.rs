@@ -81,3 +81,19 @@ fn a_cluster_with_the_autopilot_and_an_archive_is_upgraded_and_goes_back() {
         assert_contains(&utl.ok(&["archive", "verify", &url]), "intact: ");
     });
 }
+
+/// Until it is sent a state, that release answers with an empty list of members.
+#[test]
+fn a_sole_voter_with_the_autopilot_sends_its_state_to_an_added_member_of_the_last_release() {
+    block_on(async {
+        let mut places = Places::new(2, 1);
+        places.launches[0].add_flags(&["--autopilot-found-alone"]);
+        places.start_among(0, &[0]);
+        places.wait_for_output(0, "put k before", "OK").await;
+        let mut added = places.launches[1].clone().joining(&[&places.launches[0]]);
+        added.binary = released_server();
+        places.etcdctl(&[0]).ok(&format!("member add new --peer-urls={}", added.peer_url()));
+        places.launch(1, added);
+        places.wait_for_output(1, "get k", "before").await;
+    });
+}

@@ -80,7 +80,9 @@ pub(in crate::member) async fn ask_at<H: Host>(
     timeout: Duration,
 ) -> Option<ListReport> {
     let ask = async { ask_on(&mut Connection::open(host, url).await.ok()?).await };
-    host.time().within(timeout, ask).await.ok()?
+    let report = host.time().within(timeout, ask).await.ok()?;
+    // etcd and earlier releases send an empty list until they have a log. It would deny that the asker has served.
+    report.filter(|it| it.list.as_ref().is_none_or(|list| !list.members.is_empty()))
 }
 
 pub(in crate::member) async fn ask_on(connection: &mut Connection) -> Option<ListReport> {
@@ -92,9 +94,7 @@ pub(in crate::member) async fn ask_on(connection: &mut Connection) -> Option<Lis
     }
     let id = headers::cluster(response.headers())?;
     let members = members::parse_list(&read_response_body(response, LIST_MAX).await.ok()?)?;
-    let list = Cluster { id, members, ..Cluster::default() };
-    // etcd and earlier releases send an empty list until they have a log. It would deny that the asker has served.
-    (!list.members.is_empty()).then_some(ListReport { log, list: Some(list) })
+    Some(ListReport { log, list: Some(Cluster { id, members, ..Cluster::default() }) })
 }
 
 #[cfg(test)]
