@@ -1,6 +1,7 @@
 //! A member whose disk is damaged takes its state from the others, if a flag allows it.
 
 use keel_load::cluster::set_initial_cluster;
+use keel_testing::autopilot::Places;
 use keel_testing::calls::{DURING_ELECTION, ask, get_request, put, put_despite};
 use keel_testing::cluster::{Cluster, mix_runtimes, with_cluster};
 use keel_testing::disks::small_disk;
@@ -162,6 +163,33 @@ fn damaged_files_give_way_to_writes_unless_the_cluster_was_restored() {
             assert_eq!(data.join("member.damaged-1").exists(), line == kept);
         });
     }
+}
+
+/// The proof would let the older copy be deleted, although it may have writes that the cluster lacks.
+#[test]
+fn a_repair_proves_nothing_about_an_older_copy_if_the_damaged_files_are_gone() {
+    block_on(async {
+        let mut places = Places::new(3, 3);
+        places.start_all().await;
+        places.etcdctl(&[2]).ok("put k before");
+        for nth in 0..3 {
+            places.stop(nth).await;
+        }
+        let (own, older) = (places.data(2).join("member"), places.data(2).join("member.damaged-1"));
+        fs::create_dir(&older).unwrap();
+        files::write(older.join("unique"), "writes");
+        let mut states = files::list(&own.join("state"));
+        states.retain(|path| path.extension().is_some_and(|it| it == "state"));
+        states.iter().for_each(|path| damage(path));
+
+        places.start(2);
+        places.waits_for(2, "this member cannot start").await;
+        files::remove_dir_all(own);
+        (0..2).for_each(|nth| places.start(nth));
+        let joins = || places.log(2).contains("joining the cluster with an empty log");
+        places.until("the member joins", joins).await;
+        assert_eq!(files::list(&older), [older.join("unique")], "the copy has got no label");
+    });
 }
 
 #[test]

@@ -133,6 +133,8 @@ struct Kept {
     shortage: Option<RoomShortage>,
     /// What the files in place hold, if they were read.
     label: CopyLabel,
+    /// The number of the copy that this start has made of them.
+    copy: Option<u32>,
     logged_wait: String,
 }
 
@@ -197,6 +199,7 @@ impl StartDriver for Starter<'_> {
         let path = self.disk.set_aside()?;
         if !path.is_empty() {
             self.logger.warn("quarantined this member's files", &[("path", path.into())]);
+            self.kept.copy = self.newest_copy().await;
         }
         self.load_copies().await;
         Ok(())
@@ -472,10 +475,16 @@ impl<'a> Starter<'a> {
         bump.await.map_err(|why| format!("cannot raise the revision: {why}"))
     }
 
-    /// Notes in the newest copy that the cluster, which has this commit index, continues its history.
+    async fn newest_copy(&self) -> Option<u32> {
+        Some(outcome(self.disk.quarantine()?.list()).await.ok()?.pop()?.number)
+    }
+
+    /// Notes in the copy of this start that the cluster, which has this commit index, continues its history. The proof
+    /// says nothing of an older copy.
     async fn label_as_repaired(&self, owner: LogOwner, id: NodeId, commit: Index) -> Option<()> {
         let quarantine = self.disk.quarantine()?;
-        let copy = outcome(quarantine.list()).await.ok()?.pop()?;
+        let copies = outcome(quarantine.list()).await.ok()?;
+        let copy = copies.into_iter().find(|it| Some(it.number) == self.kept.copy)?;
         let label = label_of(&copy).after_repair(owner, id, commit)?;
         outcome(quarantine.relabel(copy.number, label.encode())).await.ok()
     }
