@@ -11,14 +11,17 @@ use keel_core::startup::StateSource;
 use keel_host::{Host, Time};
 use std::time::Duration;
 
-/// How long a member that lacks room waits for more before it tries again, with a backup that may have shrunk.
-const REFETCH_PAUSE: Duration = Duration::from_secs(300);
+/// How long a member that lacks room waits for more before it tries again: the backup may have shrunk, or the disk may
+/// have been full only during the download. The pause doubles up to the limit.
+const REFETCH_PAUSE_MIN: Duration = Duration::from_secs(10);
+const REFETCH_PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// A state has not fitted. Another download would only load the archive, until there is more room.
 pub(super) struct RoomShortage {
     /// The free bytes with which it may fit.
     needed: u64,
     until: Instant,
+    pause: Duration,
     pub(super) reason: String,
 }
 
@@ -38,7 +41,7 @@ impl Starter<'_> {
         source: StateSource,
     ) -> Result<FirstFiles, String> {
         let (free, now) = (self.disk.free_space().state(), self.host.time().now());
-        self.kept.shortage.take_if(|it| free >= it.needed || now >= it.until);
+        let last = self.kept.shortage.take_if(|it| free >= it.needed || now >= it.until);
         if let Some(shortage) = &self.kept.shortage {
             return Err(shortage.reason.clone());
         }
@@ -51,8 +54,9 @@ impl Starter<'_> {
         self.logger.warn("waiting for disk space for this member's new state", &fields);
         // The free space of now would mislead: it grows when the fetched copy is dropped.
         let needed = free.saturating_add(shortfall.needed - shortfall.free);
-        let until = self.host.time().now().after(REFETCH_PAUSE);
-        self.kept.shortage = Some(RoomShortage { needed, until, reason: reason.clone() });
+        let pause = last.map_or(REFETCH_PAUSE_MIN, |it| REFETCH_PAUSE_MAX.min(it.pause * 2));
+        let until = self.host.time().now().after(pause);
+        self.kept.shortage = Some(RoomShortage { needed, until, pause, reason: reason.clone() });
         Err(reason)
     }
 
