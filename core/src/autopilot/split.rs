@@ -12,8 +12,9 @@ pub fn must_yield(survey: &Survey) -> Option<&String> {
     let own = survey.own().running()?;
     let leads_alone = own.leader == own.id && !own.has_peers();
     let newer = knows_later_voter(survey, own).filter(|_| leads_alone && own.applied >= own.commit);
+    let fork = forked_peer(survey, own).filter(|(_, it)| leads_alone && it.is_led());
     let serves = |(_, it): &(_, &Running)| it.is_led() && outranks(survey, it, own);
-    newer.or_else(|| rivals(survey, own).find(serves).map(|(url, _)| url))
+    newer.or_else(|| rivals(survey, own).find(serves).or(fork).map(|(url, _)| url))
 }
 
 /// A peer in another cluster, of which a member that goes on tells the operator.
@@ -50,9 +51,19 @@ pub(crate) fn rival_at_start(
     rival.map(|(url, _)| url.clone()).or(last.filter(remains))
 }
 
-/// For a sole voter that starts: a peer that has gone on beyond its log.
+/// A peer that has removed the member, and was removed by it, as after `--force-new-cluster` on both. Each may have
+/// writes that the other lacks.
+pub(super) fn forked_peer<'a>(
+    survey: &'a Survey,
+    own: &Running,
+) -> Option<(&'a String, &'a Running)> {
+    let drops = |a: &Running, b: &Running| a.cluster.removed.contains(&b.id);
+    survey.fellows(own).find(|(_, it)| drops(own, it) && drops(it, own) && !drops(own, own))
+}
+
+/// For a sole voter that starts: a peer that has gone on beyond its log, in the same history.
 pub(crate) fn ahead_of_own_log(survey: &Survey) -> Option<&String> {
-    let own = survey.own().running()?;
+    let own = survey.own().running().filter(|own| forked_peer(survey, own).is_none())?;
     let ahead = survey.fellows(own).find(|(_, it)| it.applied > own.last.1);
     ahead.map(|(url, _)| url).or_else(|| knows_later_voter(survey, own))
 }

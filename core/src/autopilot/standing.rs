@@ -5,7 +5,7 @@
 //! quorum has the data to replace them. A restored cluster never causes a quarantine, since it does not list the
 //! members of its backup as removed. Whether the member may run meanwhile is also up to its [`Fence`](super::Fence).
 
-use super::split::descends;
+use super::split::{descends, forked_peer};
 use super::{Descent, MemberStage, Report, Running, Survey, Wait, wait_for_leader};
 use crate::types::NodeId;
 use alloc::string::String;
@@ -23,8 +23,8 @@ pub enum Standing<'a> {
     Removed(&'a String),
     /// This leader and its quorum have succeeded its cluster, by a recovery.
     Replaced(&'a String),
-    /// This peer has succeeded its cluster, which may have newer writes: its majority was not lost after all, or
-    /// the successor may be a backup.
+    /// This peer has succeeded its cluster, which may have newer writes: its majority was not lost after all, the
+    /// successor may be a backup, or both were forced.
     Contested(&'a String),
     /// Its files were copied from another place, as this peer shows.
     Copied(&'a String),
@@ -45,6 +45,9 @@ impl<'a> Standing<'a> {
         };
         if survey.leaders().any(counts_on_me) {
             return Standing::Confirmed;
+        }
+        if let Some((url, _)) = forked_peer(survey, own) {
+            return Standing::Contested(url);
         }
         let Some(witness) = survey.knows_removed(own.id) else { return Standing::Undisputed };
         let agrees = |it: &Running| {

@@ -59,6 +59,25 @@ fn a_sole_voter_yields_to_a_voter_that_it_has_never_had() {
 }
 
 #[test]
+fn of_two_forced_members_neither_is_an_old_copy_and_neither_serves_beside_the_other() {
+    for (places, standing, stops) in [
+        ("a:1 a:2", "Contested", false),
+        ("a:1 a:2*", "Contested", false),
+        ("a:1 a:24* - a:24*", "Contested", false),
+        ("a:1* a:2*", "Confirmed", true),
+        ("a:1* a:2", "Confirmed", false),
+    ] {
+        let mut survey = split(places);
+        running_at(&mut survey, 1).cluster.removed = [NodeId(2)].into();
+        let other = running_at(&mut survey, 2);
+        (other.cluster.removed, other.applied) = ([NodeId(1)].into(), Index(9));
+        assert_eq!(ahead_of_own_log(&survey), None, "{places}");
+        assert!(format!("{:?}", Standing::of(&survey)).starts_with(standing), "{places}");
+        assert_eq!(must_yield(&survey).is_some(), stops, "{places}");
+    }
+}
+
+#[test]
 fn a_sole_voter_does_not_yield_to_a_learner_that_lists_only_its_flags() {
     for (learner, stops) in [("learner+unstarted=0", false), ("learner=0", true)] {
         let mut survey = survey(&format!("leader {learner}"), 1, 1);
