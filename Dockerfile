@@ -1,7 +1,7 @@
 # Three images from one build, and a fourth for installers.
 #
 #   docker build --target runtime -t keel .        only etcd, for production
-#   docker build --target chart   -t keel:0.5.0 .  the same with etcdctl, for the chart in deploy/
+#   docker build --target chart   -t keel:0.6.0 .  the same with etcdctl, for the chart in deploy/
 #   docker build --target dev     -t keel:dev .    etcd, etcdctl, etcdutl, keel-sim, a shell, a package manager
 #   .ci/release --image=REGISTRY                   laid out as etcd's own: root, three static programs, no shell
 #
@@ -54,7 +54,7 @@ RUN set -e; root=/out/root; \
     echo 'hosts: files dns' > $root/etc/nsswitch.conf
 
 FROM scratch AS runtime
-ARG VERSION=0.5.0
+ARG VERSION=0.6.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="keel" \
       org.opencontainers.image.description="An etcd v3 server with a deterministic core" \
@@ -90,7 +90,7 @@ RUN set -e; .ci/dist --sim $DIST; to=/out/sim; \
       | target/dist/keel-sbom --licenses keel-sim > $to/share/licenses/keel/keel-sim-crates.txt
 
 FROM ${DEV_BASE} AS dev
-ARG VERSION=0.5.0
+ARG VERSION=0.6.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="keel-dev" \
       org.opencontainers.image.description="keel with its tools, a shell and a package manager" \
