@@ -69,6 +69,12 @@ impl Pilot {
         self.surveyor.settings().rollback(self.last_survey.as_ref()?, cluster)
     }
 
+    /// A peer's list that has this member.
+    pub(in crate::member) fn list_with(&self, id: NodeId) -> Option<Cluster> {
+        let mut lists = self.last_survey.as_ref()?.running().map(|(_, it)| &it.cluster);
+        lists.find(|it| it.members.contains_key(&id)).cloned()
+    }
+
     /// Asks the peers, who can reach this member since `opened`, and takes the operator's new requests.
     pub(in crate::member) async fn ask(
         &mut self,

@@ -102,7 +102,7 @@ impl ReadMember {
     pub(super) fn finish(
         self,
         config: &Config,
-        introduced: Option<(NodeId, Cluster)>,
+        introduced: Option<Cluster>,
         voted_until: Term,
         disk: &dyn Disk,
         logger: &Logger,
@@ -120,7 +120,7 @@ impl ReadMember {
         } else {
             abstain(&mut boot, id, voted_until);
             match introduced {
-                Some((_, cluster)) => cluster,
+                Some(cluster) => cluster,
                 // It has joined in an earlier start. Peers refuse the ids that its flags give them, so it waits for a call.
                 None if boot.last_entry().1 == Index(0) => Cluster::default(),
                 None => config.cluster.clone(),
