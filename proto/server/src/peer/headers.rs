@@ -52,7 +52,6 @@ impl PeerIdentity {
                 headers.insert(name, value);
             }
         };
-        set(FROM, self.member.to_string());
         set(MIN_VERSION, MIN_CLUSTER_VERSION.to_owned());
         set(TO, to.to_string());
         set(PEER_URLS, self.peer_urls.join(","));
@@ -61,12 +60,12 @@ impl PeerIdentity {
         headers
     }
 
-    /// The headers of a response to a peer.
+    /// The headers of a response to a peer. Unlike etcd's, they say which member answers.
     #[must_use]
     pub fn response_headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::new();
-        if let Ok(id) = HeaderValue::try_from(format!("{:x}", self.cluster)) {
-            headers.insert(CLUSTER, id);
+        for (name, id) in [(CLUSTER, self.cluster), (FROM, self.member.0)] {
+            headers.insert(name, HeaderValue::try_from(format!("{id:x}")).expect("it has digits"));
         }
         headers.insert(SERVER_VERSION, HeaderValue::from_static(VERSION));
         headers

@@ -179,12 +179,14 @@ impl Exchange {
             None => call(Connection::open(host, url).await?).await?,
         };
         let (connection, status) = (kept.insert(connection), response.status());
-        let (mark, cluster) =
-            (ProcessMark::read(response.headers()), headers::cluster(response.headers()));
+        let (said, mark) = (response.headers(), ProcessMark::read(response.headers()));
+        let (cluster, sender) = (headers::cluster(said), headers::sender_id(said));
         let body = read_response_body(response, LIST_MAX).await?;
         let answer = match status {
             StatusCode::NOT_FOUND => {
                 let running = ask_without_autopilot(connection, url, own.running(), cluster).await;
+                // A stale name may lead to another member, which lists this URL too.
+                let running = running.filter(|it| sender.is_none_or(|id| id == it.id));
                 let stage = running.map(MemberStage::Running);
                 stage.map(|stage| (Report { declared: Peers::new(), stage }, Remarks::default()))
             }
