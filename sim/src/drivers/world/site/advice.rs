@@ -101,13 +101,15 @@ impl Site<'_> {
         has_followed
     }
 
-    /// If no machine has files of the wanted cluster, the operator makes do with the one of which most are left.
+    /// If no machine has files of the wanted cluster, the operator makes do with the one of which most are left. A
+    /// forced one comes before the one that it has left.
     pub(super) fn choose_cluster(&mut self) {
         let (ours, records) = (self.layout.ours(), &mut self.records);
         let held = Vec::from_iter(ours.iter().filter_map(|at| records.history_on(*at)));
         if records.wanted.is_some_and(|wanted| !held.contains(&wanted)) {
-            let count = |key: &&u64| held.iter().filter(|it| it == key).count();
-            records.wanted = held.iter().max_by_key(count).copied().or(records.wanted);
+            let count = |key: &u64| held.iter().filter(|it| *it == key).count();
+            let rank = |key: &&u64| (!records.clusters[*key].is_forsaken, count(key));
+            records.wanted = held.iter().max_by_key(rank).copied().or(records.wanted);
         }
     }
 
@@ -282,20 +284,32 @@ impl Site<'_> {
 
     /// Adds a wanted host that waits beside members without the autopilot.
     fn add(&mut self, DetailedPage { page, .. }: &DetailedPage) -> Option<()> {
-        let plain = self.layout.select(|it| it.is_ours() && !it.has_autopilot());
-        let leader =
-            self.leader().filter(|_| plain.iter().any(|at| self.records.is_intact(*at)))?;
-        let peers = self.wanted_peers();
-        let wanted = self.layout.select(|it| it.is_ours() && it.is_on && peers.contains(it.host));
-        let is_new =
-            |at: &usize| self.entry_at(*at).is_none() && self.records.volumes[*at].member.is_none();
-        let url = self.url_of(wanted.into_iter().find(is_new)?);
         let as_learner = page.activity.contains("--learner");
+        let leader = self.leader().filter(|_| as_learner || self.obstacle_to_join().is_none())?;
+        let url = self.url_of(self.applicant()?);
         self.order(
             leader,
             if as_learner { MemberCommand::AddLearner(url) } else { MemberCommand::Add(url) },
         );
         Some(())
+    }
+
+    /// A wanted host that is empty and not listed, in a cluster whose operator has to add it.
+    fn applicant(&self) -> Option<usize> {
+        let plain = self.layout.select(|it| it.is_ours() && !it.has_autopilot());
+        let is_manual = plain.iter().any(|at| self.records.is_intact(*at));
+        let peers = self.wanted_peers();
+        let wanted = self.layout.select(|it| it.is_ours() && it.is_on && peers.contains(it.host));
+        let is_new =
+            |at: &usize| self.entry_at(*at).is_none() && self.records.volumes[*at].member.is_none();
+        wanted.into_iter().find(is_new).filter(|_| is_manual)
+    }
+
+    /// A voter that is off while a host waits to be added. As in etcd, the cluster then takes no further voter.
+    fn obstacle_to_join(&self) -> Option<usize> {
+        let votes = |at: &usize| self.entry_at(*at).is_some_and(|(_, it)| !it.learner);
+        self.applicant()?;
+        self.layout.select(|it| it.is_ours() && !it.is_on).into_iter().find(votes)
     }
 
     /// Promotes a learner that runs on a wanted host.
@@ -310,7 +324,8 @@ impl Site<'_> {
         Some(())
     }
 
-    /// Removes a member at an unwanted URL, if its host is gone or has no autopilot.
+    /// Removes a member at an unwanted URL, if its host is gone or has no autopilot, or a dead one that keeps another
+    /// host out.
     fn remove(&mut self) -> Option<()> {
         let (leader, peers) = (self.leader()?, self.wanted_peers());
         let is_unwanted = |at: &usize| {
@@ -319,8 +334,8 @@ impl Site<'_> {
                 && self.is_sole_bearer(*at)
                 && (!setup.is_deployed || !setup.has_autopilot())
         };
-        let mut unwanted = (0..self.layout.machines.len()).filter(is_unwanted);
-        let (id, _) = unwanted.find_map(|at| self.entry_at(at))?;
+        let unwanted = (0..self.layout.machines.len()).filter(is_unwanted);
+        let (id, _) = unwanted.chain(self.obstacle_to_join()).find_map(|at| self.entry_at(at))?;
         self.order(leader, MemberCommand::Remove(id));
         Some(())
     }

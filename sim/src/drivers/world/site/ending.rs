@@ -117,11 +117,21 @@ impl Site<'_> {
             other != at && listed.is_some() && self.records.volumes[other].id() == listed
         };
         let flags = self.layout.machines[at].flags;
+        // Only flags lead an empty host and a cluster to each other.
+        let names = |from: usize, to| {
+            let setup = self.layout.machines[from];
+            setup.has_autopilot() && self.is_among(to, setup.peers)
+        };
+        let meets = |member: &usize| names(at, *member) || names(*member, at);
         let is_allowed = match self.added_id(at) {
             // `--self-repair` waits for all voters before it counts its member as new.
             Some(_) => flags != Flags::SelfRepair,
             None if listed.is_some() => flags != Flags::Plain,
-            None => flags == Flags::Autopilot && self.is_among(at, self.wanted_peers()),
+            None => {
+                flags == Flags::Autopilot
+                    && self.is_among(at, self.wanted_peers())
+                    && self.members().iter().any(meets)
+            }
         };
         is_allowed
             && self.is_sole_bearer(at)

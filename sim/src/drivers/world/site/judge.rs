@@ -158,7 +158,8 @@ impl Site<'_> {
     /// A forced member begins a history of its own, which the operator wants.
     fn on_forced_start(&mut self, at: usize, (left, id): (u64, NodeId), view: &View) {
         let (url, records) = (self.url_of(at), &mut self.records);
-        let key = left.wrapping_add(records.clusters.len() as u64);
+        let mut keys = (1..).map(|nth| left.wrapping_add(nth));
+        let key = keys.find(|it| !records.clusters.contains_key(it)).expect("few are taken");
         if let Some(history) = records.clusters.get_mut(&left) {
             history.is_forsaken = true;
             let known = history.newest.cluster.members.keys().chain(view.cluster.members.keys());
