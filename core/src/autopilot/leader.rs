@@ -454,7 +454,8 @@ impl Decision<'_> {
         // The sick go first: a smaller cluster might need them for its quorum.
         let leaving = undeclared.min_by_key(|(id, _)| !self.seen.sick.contains(id));
         let is_safe = self.is_complete() && healthy >= majority(self.staying().count());
-        leaving.filter(|(id, _)| is_safe && self.may_leave(*id))
+        // A silent one may have to wait for its removal, and until then the quorum needs the others.
+        leaving.filter(|(id, _)| is_safe && self.may_leave(*id) && self.has_quorum_without(*id))
     }
 
     fn staying(&self) -> impl Iterator<Item = NodeId> {
