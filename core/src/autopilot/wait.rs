@@ -238,7 +238,8 @@ impl fmt::Display for Wait {
             Wait::Fenced(url) => write!(
                 f,
                 "{url}, which has said that this member was removed: start it; only if its data is lost or unwanted, \
-                 run `etcdctl autopilot recover`, at another survivor if there is one"
+                 let all survivors run with the autopilot, and run `etcdctl autopilot recover`, at another survivor if \
+                 there is one"
             ),
             Wait::Removed(url) => write!(
                 f,
