@@ -126,7 +126,11 @@ impl Site<'_> {
         let is_allowed = match self.added_id(at) {
             // `--self-repair` waits for all voters before it counts its member as new.
             Some(_) => flags != Flags::SelfRepair,
-            None if listed.is_some() => flags != Flags::Plain,
+            None if listed.is_some() => {
+                let names_member = |it: &usize| self.is_among(*it, self.layout.machines[at].peers);
+                flags == Flags::Autopilot
+                    || flags == Flags::SelfRepair && self.members().iter().any(names_member)
+            }
             None => {
                 flags == Flags::Autopilot
                     && self.is_among(at, self.wanted_peers())

@@ -170,18 +170,24 @@ impl Site<'_> {
 
 /// Puts new keys through one machine, whichever cluster that belongs to.
 async fn write(net: WorldNet, machine: Rc<Machine>, results: mpsc::Sender<Acknowledgement>) {
-    let (knobs, writer) = (&net.context.knobs, KeyWriter::new(&net, machine.at));
+    let (knobs, mut writer) = (&net.context.knobs, KeyWriter::new(&net, machine.at));
     for number in 0_u64.. {
         tokio::time::sleep(knobs.think.max(knobs.tick)).await;
         let (key, sent) =
             (Bytes::from(format!("{}/{number}", machine.name())), net.context.now.get());
-        if machine.handle.borrow().is_some()
-            && let Ok(Ok(header)) = tokio::time::timeout(knobs.timeout, writer.put(&key)).await
-        {
-            let (cluster, revision) = (header.cluster_id, header.revision);
-            results
-                .send(Acknowledgement { at: machine.at, cluster, revision, key, sent })
-                .expect("the site takes it");
+        if machine.handle.borrow().is_none() {
+            continue;
+        }
+        match tokio::time::timeout(knobs.timeout, writer.put(&key)).await {
+            Ok(Ok(header)) => {
+                let (cluster, revision) = (header.cluster_id, header.revision);
+                results
+                    .send(Acknowledgement { at: machine.at, cluster, revision, key, sent })
+                    .expect("the site takes it");
+            }
+            Ok(Err(_)) => {}
+            // After a change of its machine's address, the connection stays silent.
+            Err(_) => writer = KeyWriter::new(&net, machine.at),
         }
     }
 }

@@ -21,6 +21,7 @@ pub(super) enum Segment {
     Syn,
     SynAck,
     Data(Bytes),
+    KeepAlive,
     Fin,
     Reset,
 }

@@ -15,11 +15,14 @@ use slab::Slab;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 use tokio::io::ReadBuf;
 
 /// The most bytes that are written and not yet read.
 const WINDOW: usize = 1 << 20;
 const FIRST_EPHEMERAL_PORT: u16 = 32_768;
+/// After how much silence a server's socket asks whether its peer is still there.
+const KEEPALIVE: Duration = Duration::from_secs(30);
 const NEVER: Instant = Instant(u64::MAX);
 
 /// A host and a port.
@@ -61,6 +64,8 @@ struct Socket {
     has_received_fin: bool,
     /// Whether its host has lost the address, so that nothing answers any more.
     is_unreachable: bool,
+    /// When it sends a keep-alive probe.
+    probe_due: Option<Instant>,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
@@ -94,6 +99,7 @@ pub(super) struct Network {
     last_port: u16,
     now: Instant,
     next_due: Instant,
+    next_probe: Instant,
 }
 
 impl Network {
@@ -106,6 +112,7 @@ impl Network {
             last_port: 0,
             now: Instant(0),
             next_due: NEVER,
+            next_probe: NEVER,
         }
     }
 
@@ -121,12 +128,15 @@ impl Network {
 
     /// When [`Network::advance`] has something to do.
     pub(super) fn next_due(&self) -> Instant {
-        self.next_due
+        self.next_due.min(self.next_probe)
     }
 
     /// Sends and delivers the segments that are due.
     pub(super) fn advance(&mut self, now: Instant) {
         self.now = now;
+        if now >= self.next_probe {
+            self.probe();
+        }
         if now < self.next_due {
             return;
         }
@@ -148,6 +158,22 @@ impl Network {
         }
     }
 
+    fn probe(&mut self) {
+        let connections = Vec::from_iter(self.connections.iter().map(|(connection, _)| connection));
+        self.next_probe = NEVER;
+        for connection in connections {
+            for id in [0, 1].map(|side| SocketId { connection, side }) {
+                let (now, socket) = (self.now, self.socket(id));
+                let is_due = socket.probe_due.take_if(|due| *due <= now).is_some();
+                let (state, later) = (socket.state, socket.probe_due);
+                self.next_probe = self.next_probe.min(later.unwrap_or(NEVER));
+                if is_due && state == SocketState::Established {
+                    self.send(id, Segment::KeepAlive);
+                }
+            }
+        }
+    }
+
     fn on_segment(&mut self, id: SocketId, segment: Segment) {
         let socket = &mut self.connections[id.connection][id.side];
         match (segment, socket.state) {
@@ -157,6 +183,7 @@ impl Network {
             (_, SocketState::Closed | SocketState::Failed(_)) => {
                 return self.send(id, Segment::Reset);
             }
+            (Segment::KeepAlive, _) => return,
             (Segment::SynAck, _) => socket.state = SocketState::Established,
             (Segment::Data(data), _) => socket.received.push_back(data),
             (Segment::Fin, _) => socket.has_received_fin = true,
@@ -184,10 +211,18 @@ impl Network {
         }
     }
 
-    /// Cuts the power of a host whose process has ended. Its peers learn nothing of that.
+    /// Cuts the power of a host whose process has ended. Its peers learn of that only when they send, so these are the
+    /// only connections whose keep-alive probes matter.
     pub(super) fn power_off(&mut self, host: usize) {
         self.links_mut().powered_off.insert(host);
         self.sockets_of(host).for_each(|socket| socket.outgoing = Flow::default());
+        let due = self.now.after(KEEPALIVE);
+        for (_, sockets) in &mut self.connections {
+            if let Some(side) = sockets.iter().position(|socket| socket.address.0 == host) {
+                self.next_probe =
+                    self.next_probe.min(*sockets[1 - side].probe_due.get_or_insert(due));
+            }
+        }
     }
 
     /// A host without power gets another address, so it will not reset its old connections.

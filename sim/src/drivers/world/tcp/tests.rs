@@ -114,3 +114,14 @@ fn a_host_without_power_is_silent_and_resets_when_it_is_back() {
     network.links_mut().powered_off.clear();
     assert_eq!(network.read(client, 1000), Err(ErrorKind::ConnectionReset));
 }
+
+#[test]
+fn a_reader_that_never_writes_learns_of_a_power_failure_by_a_keep_alive_probe() {
+    let mut network = Network::for_test();
+    let (client, server) = network.pair();
+    network.close(server);
+    network.power_off(SERVER.0);
+    network.links_mut().powered_off.clear();
+    assert_eq!(network.read(client, 29_000), Err(ErrorKind::WouldBlock));
+    assert_eq!(network.read(client, 2000), Err(ErrorKind::ConnectionReset));
+}
