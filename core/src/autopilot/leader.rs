@@ -485,12 +485,17 @@ impl Decision<'_> {
             None if self.seen.unreached.contains(&url) => Wait::Unreached(url),
             None if self.is_dropped(&url) => Wait::Departure(url),
             None => Wait::Silent([url].into()),
-            Some(MemberStage::Running(it)) if it.cluster.id != self.cluster.id => {
-                Wait::Foreign(url)
-            }
+            Some(MemberStage::Running(it)) if self.is_foreign(it) => Wait::Foreign(url),
             Some(MemberStage::Running(it)) if self.is_healthy(it.id) => Wait::Restart(url),
             Some(_) => Wait::CatchUp(url),
         })
+    }
+
+    /// `--force-new-cluster` keeps the cluster's id, so a member that the leader has never listed is of another one too.
+    fn is_foreign(&self, member: &Running) -> bool {
+        let Cluster { id, members, removed, .. } = self.cluster;
+        let is_known = members.contains_key(&member.id) || removed.contains(&member.id);
+        member.cluster.id != *id || !is_known && !member.is_led() && self.me.leader == self.me.id
     }
 
     /// The URL of a member that serves, but would not start there again.
