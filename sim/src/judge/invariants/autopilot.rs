@@ -369,6 +369,11 @@ impl Ledger {
         }
     }
 
+    /// Nothing that a member was sent has reached its disk.
+    pub(crate) fn on_empty_log(&mut self, at: usize) {
+        self.volumes[at].member = None;
+    }
+
     /// A disk after a step.
     pub fn on_disk(&mut self, at: usize, disk: Disk) -> Result<(), Violation> {
         let is_needed =

@@ -29,7 +29,7 @@ impl Fleet<'_> {
             self.follow(&machine)?;
             self.world.film(&machine);
             self.world.check_power(&machine);
-            self.ledger.borrow_mut().on_disk(at, disk(&machine))?;
+            self.observe_disk(&machine)?;
             self.check_deletions(&machine)?;
             self.restart_if_ended(&machine)?;
         }
@@ -41,6 +41,15 @@ impl Fleet<'_> {
             self.on_rest();
         }
         Ok(())
+    }
+
+    fn observe_disk(&self, machine: &Machine) -> Result<(), Violation> {
+        let (disk, mut ledger) = (disk(machine), self.ledger.borrow_mut());
+        let gives_up = disk.drawn.is_some() && ledger.holds_state(machine.at);
+        if gives_up && machine.device.borrow().has_given_up_empty_log() {
+            ledger.on_empty_log(machine.at);
+        }
+        ledger.on_disk(machine.at, disk)
     }
 
     fn check_deletions(&self, machine: &Machine) -> Result<(), Violation> {

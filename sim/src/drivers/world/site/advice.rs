@@ -198,17 +198,19 @@ impl Site<'_> {
         })
     }
 
-    /// A machine that has the volume of a dead one takes its place in all flags.
+    /// A machine that has the volume of a dead one takes its place in all flags. So does one that has the last volume.
     fn declare_move(&mut self, at: usize) -> Option<()> {
         let (volumes, machines) = (&self.records.volumes, &self.layout.machines);
         let off = self.layout.select(|it| it.is_ours() && !it.is_on);
-        let original = off.into_iter().find(|it| volumes[*it].id() == volumes[at].id())?;
-        let (from, to, peers) = (machines[original].host, machines[at].host, self.wanted_peers());
-        if peers.contains(to) || self.is_needless_copy(at) {
+        let original = off.into_iter().find(|it| volumes[*it].id() == volumes[at].id());
+        let from = original.map(|it| machines[it].host);
+        let (to, peers) = (machines[at].host, self.wanted_peers());
+        let has_moved = original.is_some() || self.has_last_data(at);
+        if !has_moved || peers.contains(to) || self.is_needless_copy(at) {
             return None;
         }
-        self.layout.machines[original].is_deployed = false;
-        self.layout.intended = Hosts::of(peers.iter().filter(|it| *it != from).chain([to]));
+        original.into_iter().for_each(|it| self.layout.machines[it].is_deployed = false);
+        self.layout.intended = Hosts::of(peers.iter().filter(|it| Some(*it) != from).chain([to]));
         self.align_flags()
     }
 
@@ -335,7 +337,12 @@ impl Site<'_> {
                 && (!setup.is_deployed || !setup.has_autopilot())
         };
         let unwanted = (0..self.layout.machines.len()).filter(is_unwanted);
-        let (id, _) = unwanted.chain(self.obstacle_to_join()).find_map(|at| self.entry_at(at))?;
+        let has_moved = |listed: usize, id| {
+            let runs_as = |at: usize| self.status(at).is_some_and(|it| it.id == id);
+            self.layout.ours().into_iter().any(|at| at != listed && runs_as(at))
+        };
+        let removable = |at| self.entry_at(at).filter(|(id, _)| !has_moved(at, *id));
+        let (id, _) = unwanted.chain(self.obstacle_to_join()).find_map(removable)?;
         self.order(leader, MemberCommand::Remove(id));
         Some(())
     }

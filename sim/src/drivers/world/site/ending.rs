@@ -99,12 +99,13 @@ impl Site<'_> {
         self.run_until(self.now().after(LONG_WAIT))
     }
 
-    /// The machines that run at a listed URL, and have no files but those of that member.
+    /// The machines that run at a listed URL, and have the files of that member, or none and can join.
     fn in_place(&self) -> Vec<usize> {
         let is_in_place = |at: &usize| {
             let held = self.records.volumes[*at].member.map(|(_, id)| id);
             let listed = self.entry_at(*at).map(|(id, _)| id);
-            self.is_sole_bearer(*at) && listed.is_some() && (held.is_none() || held == listed)
+            let can_join = held.is_none() && self.meets_cluster(*at);
+            self.is_sole_bearer(*at) && listed.is_some() && (can_join || held == listed)
         };
         self.layout.select(|it| it.is_ours() && it.is_on).into_iter().filter(is_in_place).collect()
     }
@@ -117,30 +118,31 @@ impl Site<'_> {
             other != at && listed.is_some() && self.records.volumes[other].id() == listed
         };
         let flags = self.layout.machines[at].flags;
-        // Only flags lead an empty host and a cluster to each other.
-        let names = |from: usize, to| {
-            let setup = self.layout.machines[from];
-            setup.has_autopilot() && self.is_among(to, setup.peers)
-        };
-        let meets = |member: &usize| names(at, *member) || names(*member, at);
         let is_allowed = match self.added_id(at) {
             // `--self-repair` waits for all voters before it counts its member as new.
             Some(_) => flags != Flags::SelfRepair,
-            None if listed.is_some() => {
-                let names_member = |it: &usize| self.is_among(*it, self.layout.machines[at].peers);
-                flags == Flags::Autopilot
-                    || flags == Flags::SelfRepair && self.members().iter().any(names_member)
-            }
-            None => {
-                flags == Flags::Autopilot
-                    && self.is_among(at, self.wanted_peers())
-                    && self.members().iter().any(meets)
-            }
+            None if listed.is_some() => flags != Flags::Plain,
+            None => flags == Flags::Autopilot && self.is_among(at, self.wanted_peers()),
         };
         is_allowed
+            && self.meets_cluster(at)
             && self.is_sole_bearer(at)
             && self.records.volumes[at].member.is_none()
             && !self.layout.ours().into_iter().any(has_moved)
+    }
+
+    /// Whether an empty machine's flags name a member, or a member's autopilot calls its own.
+    fn meets_cluster(&self, at: usize) -> bool {
+        let machines = &self.layout.machines;
+        let meets = |member: &usize| {
+            let is_called =
+                self.is_among(at, machines[*member].peers) || self.entry_at(at).is_some();
+            self.is_among(*member, machines[at].peers)
+                || is_called && machines[at].has_autopilot() && machines[*member].has_autopilot()
+        };
+        // A plain member starts with the list that `member add` has printed.
+        machines[at].flags == Flags::Plain
+            || self.layout.ours().iter().filter(|it| self.records.is_intact(**it)).any(meets)
     }
 
     /// Starts the processes that have ended by themselves, as their supervisor does.

@@ -9,6 +9,7 @@ use crate::judge::invariants::autopilot::machine_at;
 use crate::machine::member::name;
 use crate::run::Violation;
 use keel_core::autopilot::REVISION_BUMP;
+use keel_core::members::Cluster;
 use keel_core::startup::StartStage;
 use keel_core::{Instant, NodeId, Status, View};
 use serde_json::Value;
@@ -132,10 +133,15 @@ impl Site<'_> {
         })?;
         let volume = self.records.volumes[at];
         if volume.id() != Some(id) && self.records.ran_until.contains_key(&id) {
-            let entry = self.records.clusters[&cluster].newest.cluster.members.get(&id);
-            let is_unseen = entry.is_some_and(|it| it.client_urls.is_empty());
-            let joins_as_in_etcd = self.layout.machines[at].flags == Flags::Plain
-                || self.records.added.contains(&self.url_of(at));
+            let is_unseen_in =
+                |list: &Cluster| list.members.get(&id).is_some_and(|it| it.client_urls.is_empty());
+            let is_plain = self.layout.machines[at].flags == Flags::Plain;
+            // As in etcd, a plain member believes the first peer that answers.
+            let mut lists =
+                self.records.applied.iter().filter(|(it, _)| it.0 == cluster && it.1 != id);
+            let is_unseen = is_unseen_in(&self.records.clusters[&cluster].newest.cluster)
+                || is_plain && lists.any(|(_, list)| is_unseen_in(list));
+            let joins_as_in_etcd = is_plain || self.records.added.contains(&self.url_of(at));
             require(is_unseen && joins_as_in_etcd, "one-voter", || {
                 format!("{} is given the id {id}, which has run on another volume", name(at))
             })?;
@@ -336,8 +342,9 @@ impl Site<'_> {
         let is_needed = |at: &usize| {
             self.records.is_intact(*at) && self.records.volumes[*at].member == volume.member
         };
-        let is_last =
-            volume.member.is_some() && self.layout.ours().into_iter().filter(is_needed).eq([at]);
+        let is_last = volume.member.is_some()
+            && self.layout.ours().into_iter().filter(is_needed).eq([at])
+            && !machine.device.borrow().has_given_up_empty_log();
         require(!is_last || self.records.is_given_up, "stays", || {
             format!("{} gives up the files of a member", name(at))
         })?;

@@ -18,7 +18,7 @@ pub(super) enum Assumption {
     OldCopyElectsNobody,
     /// A copy starts beside its original only with the autopilot, and while a third member hears both.
     CopiesMeet,
-    /// A member that starts as in etcd keeps its volume until it has published its client URLs.
+    /// A member that starts as in etcd keeps its volume until its peers have applied its client URLs.
     NewMemberKeepsVolume,
 }
 
