@@ -491,11 +491,12 @@ impl Decision<'_> {
         })
     }
 
-    /// `--force-new-cluster` keeps the cluster's id, so a member that the leader has never listed is of another one too.
+    /// `--force-new-cluster` keeps the cluster's id, so a list with an id that the leader has never had is another one's too.
     fn is_foreign(&self, member: &Running) -> bool {
-        let Cluster { id, members, removed, .. } = self.cluster;
-        let is_known = members.contains_key(&member.id) || removed.contains(&member.id);
-        member.cluster.id != *id || !is_known && !member.is_led() && self.me.leader == self.me.id
+        let (Cluster { id, members, removed, .. }, me) = (self.cluster, self.me);
+        let is_known = |it| members.contains_key(it) || removed.contains(it);
+        let is_ours = member.leader == me.id || member.cluster.members.keys().all(is_known);
+        member.cluster.id != *id || !is_ours && me.leader == me.id
     }
 
     /// The URL of a member that serves, but would not start there again.

@@ -46,8 +46,10 @@ impl<'a> Standing<'a> {
         if survey.leaders().any(counts_on_me) {
             return Standing::Confirmed;
         }
-        if let Some((url, _)) = forked_peer(survey, own) {
-            return Standing::Contested(url);
+        if let Some((url, it)) = forked_peer(survey, own) {
+            // The word of a sole voter stops no cluster that has several.
+            let counts = it.has_peers() || !own.has_peers();
+            return if counts { Standing::Contested(url) } else { Standing::Undisputed };
         }
         let Some(witness) = survey.knows_removed(own.id) else { return Standing::Undisputed };
         let agrees = |it: &Running| {

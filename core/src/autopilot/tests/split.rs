@@ -64,17 +64,32 @@ fn of_two_forced_members_neither_is_an_old_copy_and_neither_serves_beside_the_ot
         ("a:1 a:2", "Contested", false),
         ("a:1 a:2*", "Contested", false),
         ("a:1 a:24* - a:24*", "Contested", false),
+        // The other forced member is off, or has not grown.
+        ("a:1 - - a:24", "Contested", false),
+        ("a:13 a:2", "Undisputed", false),
+        ("a:13 a:24", "Contested", false),
         ("a:1* a:2*", "Confirmed", true),
         ("a:1* a:2", "Confirmed", false),
     ] {
         let mut survey = split(places);
         running_at(&mut survey, 1).cluster.removed = [NodeId(2)].into();
-        let other = running_at(&mut survey, 2);
-        (other.cluster.removed, other.applied) = ([NodeId(1)].into(), Index(9));
+        for place in [2, 4].into_iter().filter(|it| split(places).reports.contains_key(&url(*it))) {
+            let other = running_at(&mut survey, place);
+            (other.cluster.removed, other.applied) = ([NodeId(1)].into(), Index(9));
+        }
         assert_eq!(ahead_of_own_log(&survey), None, "{places}");
         assert!(format!("{:?}", Standing::of(&survey)).starts_with(standing), "{places}");
         assert_eq!(must_yield(&survey).is_some(), stops, "{places}");
     }
+}
+
+#[test]
+fn a_forked_peer_does_not_hide_that_a_log_is_an_old_copy() {
+    let mut survey = split("a:1 a:2 a:13*");
+    running_at(&mut survey, 1).cluster.removed = [NodeId(2)].into();
+    running_at(&mut survey, 2).cluster.removed = [NodeId(1)].into();
+    running_at(&mut survey, 3).applied = Index(9);
+    assert_eq!(ahead_of_own_log(&survey), Some(&url(3)));
 }
 
 #[test]
