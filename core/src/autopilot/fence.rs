@@ -5,7 +5,7 @@
 //! on it. That voter must answer at its listed URL, under its id and the cluster's: a clone or a reused address must not
 //! stop a cluster. Silence takes nothing back. One word stops a member, but [proves](Standing) nothing about its files.
 
-use super::{Running, Standing, Survey, Wait};
+use super::{Report, Running, Standing, Survey, Wait};
 use crate::types::NodeId;
 use alloc::string::String;
 
@@ -94,9 +94,12 @@ impl Fence {
 
     /// What the member waits for while the peer at `url` disputes its files.
     pub(crate) fn wait(self, survey: &Survey, url: String) -> Wait {
-        match survey.own().running().and_then(|own| survey.knows_removed(own.id)) {
+        let Some(own) = survey.own().running() else { return Wait::Fenced(url) };
+        let occupant = survey.reports.get(&url).and_then(Report::running);
+        let is_taken = occupant.is_some_and(|it| it.cluster.id != own.cluster.id);
+        match survey.knows_removed(own.id) {
             Some(it) if !self.has_forked && survey.reports[it].has_autopilot() => Wait::Proof(url),
-            None if listed_voter(survey, self.by).is_none() => Wait::Fenced(url),
+            None if !is_taken && listed_voter(survey, self.by).is_none() => Wait::Fenced(url),
             _ => Wait::Foreign(url),
         }
     }

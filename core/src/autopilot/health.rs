@@ -55,13 +55,15 @@ pub fn wait_for_leader(survey: &Survey) -> Wait {
     let Some(informed @ Running { cluster, .. }) = survey.best_informed() else {
         return Wait::Quorum;
     };
+    // A member votes while it waits for its first state.
+    let has_joined = |id| {
+        let fetches =
+            |it: &&Report| matches!(it.stage, MemberStage::Empty { is_fetching: true, .. });
+        survey.reports.values().filter(fetches).any(|it| it.member() == id)
+    };
     let runs = |id| {
-        // A member votes while it waits for its first state.
-        let has_joined = |it: &Report| {
-            it.member() == id && matches!(it.stage, MemberStage::Empty { is_fetching: true, .. })
-        };
-        survey.fellows(informed).any(|it| it.1.id == id && !is_unconfirmed(informed, it))
-            || survey.reports.values().any(has_joined)
+        has_joined(id)
+            || survey.fellows(informed).any(|it| it.1.id == id && !is_unconfirmed(informed, it))
     };
     if informed.is_led() || cluster.is_quorum(runs) {
         return Wait::Election;
@@ -72,7 +74,7 @@ pub fn wait_for_leader(survey: &Survey) -> Wait {
         |id| locate(survey, id).is_some() && !(mutant!(MoveNeedsNewestLog) && is_behind(id));
     let found = cluster.members.keys().filter_map(|id| locate(survey, *id));
     let moved = found.filter(|it| is_unconfirmed(informed, *it)).map(|(url, _)| url.clone());
-    match cluster.is_quorum(answers) && !cluster.is_quorum(is_behind) {
+    match cluster.is_quorum(|id| answers(id) || has_joined(id)) && !cluster.is_quorum(is_behind) {
         true => Wait::Confirmation(moved.collect()),
         false => Wait::Quorum,
     }

@@ -2,7 +2,9 @@
 
 use super::health::newest_log;
 use super::location::is_at_listed_url;
-use super::{ClaimStage, Contest, Peers, Report, Survey, Wait, best_survivor, wait_for_leader};
+use super::{
+    ClaimStage, Contest, Peers, Report, Survey, Wait, best_survivor, silent_peers, wait_for_leader,
+};
 use crate::types::NodeId;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -58,6 +60,16 @@ impl Signs {
             (Wait::Quorum | Wait::Confirmation(_), Some(url)) => Wait::Unreached(url.clone()),
             (Wait::Quorum | Wait::Confirmation(_), None) if self.is_clone(survey) => Wait::Clone,
             (wait, _) => wait,
+        }
+    }
+
+    /// What a member with an empty log waits for while no peer knows a leader. Without any peer that has a state, there is
+    /// nothing to recover.
+    #[must_use]
+    pub fn wait_for_state(&self, survey: &Survey) -> Wait {
+        match self.wait_for_leader(survey) {
+            Wait::Quorum if survey.best_informed().is_none() => Wait::Silent(silent_peers(survey)),
+            wait => wait,
         }
     }
 

@@ -124,7 +124,7 @@ impl fmt::Display for Wait {
             Wait::Admission => f.write_str(
                 "the leader to add this member: that takes 60 election timeouts after its removal, or in place of a dead \
                  one, so restart no other member meanwhile; if all are healthy, give them the same --autopilot-peers; \
-                 under a leader without the autopilot, run `etcdctl member add`",
+                 under a leader without the autopilot, run `etcdctl member add`, after `member remove` of any dead voter",
             ),
             Wait::Rollout([(one, size), (other, other_size)]) if size == other_size => write!(
                 f,

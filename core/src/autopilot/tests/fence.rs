@@ -88,6 +88,7 @@ fn files_behind_a_fence_never_run_and_those_of_a_fork_stay_in_place() {
         ("voter voter voter+forced", true, Some(Wait::Foreign(url(3)))),
         ("voter leader gone", false, Some(Wait::Fenced(url(3)))),
         ("voter voter lost", true, Some(Wait::Fenced(url(3)))),
+        ("voter gone voter+foreign", false, Some(Wait::Foreign(url(3)))),
     ] {
         let (survey, fence) = (heard(places), Fence { by: NodeId(3), has_forked });
         let wait = match fence.standing(&survey) {

@@ -42,6 +42,7 @@ fn a_moved_member_waits_for_an_operator() {
         ("new", 1, 1, None),
         ("new", 1, 2, confirmation(&[1])),
         ("new learner+gone", 1, 1, confirmation(&[1])),
+        ("new voter+added+fetching", 1, 2, confirmation(&[1])),
     ] {
         let survey = after_move(&places.replace("new", "voter+moved+starting"), me, size);
         assert_eq!(wait_for_place(&survey, &Signs::default(), false), wait, "{places}");

@@ -141,7 +141,7 @@ impl Pilot {
             let activity = match survey.reports.values().any(Report::may_be_led) {
                 true if is_fetching => format!("joining as member {id}"),
                 true => NO_ROOM.into(),
-                false => signs.wait_for_leader(&survey).to_string(),
+                false => signs.wait_for_state(&survey).to_string(),
             };
             self.show(&survey, None, activity);
             self.pause().await;
