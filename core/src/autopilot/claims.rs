@@ -4,7 +4,7 @@
 //! holds the URL. Any other one counts as silent, and is told to wait.
 
 use super::leader::SILENCE_PATIENCE;
-use super::{Survey, Wait};
+use super::{Report, Survey, Wait};
 use crate::types::{Instant, NodeId};
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -92,6 +92,14 @@ impl Claims {
     #[must_use]
     pub fn is_listed(&self, claim: &Claim) -> bool {
         self.listed.get(&claim.url) == Some(&claim.member)
+    }
+
+    /// Whether a member without a state counts a peer that its flags leave out. One without the autopilot has no flags or
+    /// name to show, so it is enough that the others list it.
+    #[must_use]
+    pub fn vouches_for(&self, own: &Report, url: &String, peer: &Report) -> bool {
+        let is_listed = self.listed.get(url) == Some(&peer.member());
+        own.running().is_none() && !peer.has_autopilot() && is_listed
     }
 
     /// Notes a claim. Returns the contest that it loses, if any.

@@ -196,7 +196,8 @@ impl Exchange {
             io::Error::other("what answers there is not a member with this peer URL")
         })?;
         let (own, stated) = ((&self.url, &self.report()), remarks.deployment());
-        let is_from_stranger = self.deployment.is_stranger(own, (url, &report), stated.as_ref());
+        let is_from_stranger = self.deployment.is_stranger(own, (url, &report), stated.as_ref())
+            && !self.claims.borrow().vouches_for(own.1, url, &report);
         Ok(SurveyAnswer { report, remarks, mark, is_from_stranger })
     }
 
