@@ -62,7 +62,7 @@ fn draw_scenario(level: Level, seed: u64) -> Scenario {
     let mut random = Random::stream(seed, "nemesis");
     let mut knobs = knobs(seed, &mut random);
     knobs = match level {
-        Level::Core => with_features(knobs),
+        Level::Core => with_features(without_overload(knobs)),
         Level::World if seed % 8 == 7 => return twins::draw(seed),
         Level::World if seed % 16 == 14 => return holders::draw(seed),
         Level::World => adapt_to_world(knobs),
@@ -175,6 +175,14 @@ fn knobs(seed: u64, random: &mut Random) -> Knobs {
         tick,
         ..Knobs::miniature()
     }
+}
+
+/// Where appends hold one entry and overtake each other, a follower takes about two for each round trip, and raft sends
+/// all others again. The busiest clients write more than that, so the backlog and the messages would grow without end.
+fn without_overload(knobs: Knobs) -> Knobs {
+    let is_narrow = knobs.append == 1 && knobs.in_order == 0;
+    let think_min = Duration::from_millis(if is_narrow { 20 } else { 0 });
+    Knobs { think: knobs.think.max(think_min), ..knobs }
 }
 
 /// Turns on some of the features that most clusters leave off, and most clients do not use.
