@@ -45,6 +45,8 @@ pub struct Ledger {
     size_at_rest: Option<usize>,
     /// Without a fault since the cluster was last at rest: that time, or that of the last acknowledgement.
     undisturbed: Option<Instant>,
+    /// Whether no write was acknowledged since the last fault. All clients may then wait for TCP's next retransmission.
+    awaits_clients: bool,
 }
 
 #[derive(Debug)]
@@ -203,7 +205,7 @@ impl Ledger {
 
     /// There is a fault, or a step that cannot keep the quorum.
     pub fn disturb(&mut self) {
-        self.undisturbed = None;
+        (self.undisturbed, self.awaits_clients) = (None, true);
     }
 
     /// The cluster is as declared, and has no fault.
@@ -414,6 +416,7 @@ impl Ledger {
             format!("{cluster:x} goes back to revision {revision} with {key:?}")
         })?;
         self.undisturbed = self.undisturbed.and(Some(write.ended));
+        self.awaits_clients = false;
         record.writes.insert(revision, write);
         self.outlive_heirs(position);
         Ok(())
@@ -469,7 +472,8 @@ impl Ledger {
         require(running >= majority(voters), "planned", || {
             format!("{running} of {voters} voters run")
         })?;
-        require(now.since(since) < election * STALL, "planned", || String::from("writes stall"))
+        let stalls = !self.awaits_clients && now.since(since) >= election * STALL;
+        require(!stalls, "planned", || String::from("writes stall"))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::Site;
 use super::actions::OnceFlag;
-use super::layout::Tenant;
+use super::layout::{Flags, Tenant};
 use super::steps::machine;
 use crate::drivers::world::commands::MemberCommand;
 use crate::drivers::world::net::PEERS;
@@ -22,6 +22,7 @@ enum Remedy {
     Add,
     Promote,
     StartOthers,
+    LeaveOut,
     AlignFlags,
     Remove,
     Adopt,
@@ -35,7 +36,7 @@ enum Remedy {
 }
 
 /// The words for each, in the order in which they are tried.
-const REMEDIES: [(Remedy, &[&str]); 18] = [
+const REMEDIES: [(Remedy, &[&str]); 19] = [
     (Remedy::StopTwin, &["stop the unwanted machine"]),
     (
         Remedy::EmptyCopy,
@@ -56,6 +57,7 @@ const REMEDIES: [(Remedy, &[&str]); 18] = [
             "start it",
         ],
     ),
+    (Remedy::LeaveOut, &["leave those that are gone for good out of --autopilot-peers; to keep"]),
     (Remedy::AlignFlags, &["--autopilot-peers", "all members' flags"]),
     (Remedy::Remove, &["member remove"]),
     (Remedy::Adopt, &["runs without the autopilot", "with the autopilot"]),
@@ -136,6 +138,7 @@ impl Site<'_> {
             Remedy::Remove => self.remove(),
             Remedy::Adopt => self.adopt(),
             Remedy::StartOthers => self.start_others(),
+            Remedy::LeaveOut => self.leave_out_the_dead(),
             Remedy::AlignFlags => self.align_flags(),
             Remedy::Recover if self.has_majority(&ours) && !is_forsaken => None,
             Remedy::Recover => self.recover(details).map(|()| self.records.is_given_up = true),
@@ -272,16 +275,19 @@ impl Site<'_> {
         })?;
         // A member that is listed there gets an unused URL first.
         let (id, to) = match self.entry_at(moved) {
-            Some((other, _)) => {
-                let is_unused = |at: &usize| {
-                    !self.layout.machines[*at].is_deployed && self.entry_at(*at).is_none()
-                };
-                (other, (0..self.layout.machines.len()).find(is_unused)?)
-            }
-            None => (self.records.volumes[moved].id()?, moved),
+            Some((other, _)) => (other, self.unused_url(moved)),
+            None => (self.records.volumes[moved].id()?, self.url_of(moved)),
         };
-        self.world.send_update(leader, id, self.url_of(to));
+        self.world.send_update(leader, id, to);
         Some(())
+    }
+
+    /// That of a spare machine. If all are in use, another spelling of this machine's URL will do.
+    fn unused_url(&self, at: usize) -> String {
+        let is_unused =
+            |at: &usize| !self.layout.machines[*at].is_deployed && self.entry_at(*at).is_none();
+        let respelled = || self.url_of(at).replace(&format!(":{PEERS}"), &format!(":0{PEERS}"));
+        (0..self.layout.machines.len()).find(is_unused).map_or_else(respelled, |it| self.url_of(it))
     }
 
     /// Adds a wanted host that waits beside members without the autopilot.
@@ -307,11 +313,17 @@ impl Site<'_> {
         wanted.into_iter().find(is_new).filter(|_| is_manual)
     }
 
-    /// A voter that is off while a host waits to be added. As in etcd, the cluster then takes no further voter.
+    /// A voter that is down while a host waits to be added. As in etcd, the cluster then takes no further voter.
     fn obstacle_to_join(&self) -> Option<usize> {
         let votes = |at: &usize| self.entry_at(*at).is_some_and(|(_, it)| !it.learner);
         self.applicant()?;
-        self.layout.select(|it| it.is_ours() && !it.is_on).into_iter().find(votes)
+        let is_down = |at: &usize| {
+            let setup = self.layout.machines[*at];
+            let is_wiped =
+                self.records.volumes[*at].member.is_none() && self.added_id(*at).is_none();
+            !setup.is_on || setup.flags == Flags::Plain && is_wiped
+        };
+        self.layout.ours().into_iter().filter(is_down).find(votes)
     }
 
     /// Promotes a learner that runs on a wanted host.
@@ -386,6 +398,19 @@ impl Site<'_> {
     fn adopt(&mut self) -> Option<()> {
         let plain = self.layout.select(|it| it.is_ours() && !it.has_autopilot());
         self.carry_out_all(plain.into_iter().map(machine).map(Action::ToggleAutopilot).collect())
+    }
+
+    /// Machines that are still off are dead: the operator would have started them first.
+    fn leave_out_the_dead(&mut self) -> Option<()> {
+        let (peers, running) =
+            (self.wanted_peers(), self.layout.select(|it| it.is_ours() && it.is_on));
+        let hosts = running.into_iter().map(|at| self.layout.machines[at].host);
+        let alive = Vec::from_iter(hosts.filter(|host| peers.contains(*host)));
+        if alive.is_empty() || peers.iter().all(|host| alive.contains(&host)) {
+            return None;
+        }
+        self.layout.intended = Hosts::of(alive);
+        self.align_flags()
     }
 
     fn align_flags(&mut self) -> Option<()> {

@@ -137,8 +137,9 @@ impl Site<'_> {
                 |list: &Cluster| list.members.get(&id).is_some_and(|it| it.client_urls.is_empty());
             let is_plain = self.layout.machines[at].flags == Flags::Plain;
             // As in etcd, a plain member believes the first peer that answers.
-            let mut lists =
-                self.records.applied.iter().filter(|(it, _)| it.0 == cluster && it.1 != id);
+            let has_run = |peer| self.records.ran_until[&peer] >= self.records.booted[at];
+            let lists = self.records.applied.iter();
+            let mut lists = lists.filter(|(it, _)| it.0 == cluster && it.1 != id && has_run(it.1));
             let is_unseen = is_unseen_in(&self.records.clusters[&cluster].newest.cluster)
                 || is_plain && lists.any(|(_, list)| is_unseen_in(list));
             let joins_as_in_etcd = is_plain || self.records.added.contains(&self.url_of(at));

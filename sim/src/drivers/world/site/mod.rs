@@ -151,8 +151,20 @@ impl Site<'_> {
 
     /// Whether these machines can be a quorum of the wanted cluster. As in etcd, an added voter needs no files for that.
     fn has_majority(&self, machines: &[usize]) -> bool {
-        let added = Vec::from_iter(machines.iter().filter_map(|at| self.added_id(*at)));
+        let joining = machines.iter().filter(|at| self.may_take_added_id(**at, machines));
+        let added = Vec::from_iter(joining.filter_map(|at| self.added_id(*at)));
         self.records.has_majority(machines, &added)
+    }
+
+    /// With the autopilot, a machine takes an added id only if most other voters can tell that it has never run.
+    fn may_take_added_id(&self, at: usize, machines: &[usize]) -> bool {
+        let (Some(added), Some(wanted)) = (self.added_id(at), self.records.wanted()) else {
+            return false;
+        };
+        let others = Vec::from_iter(wanted.newest.cluster.voters().filter(|(id, _)| *id != added));
+        let is_held = |id| machines.iter().any(|it| self.records.volumes[*it].id() == Some(id));
+        let held = others.iter().filter(|(id, _)| is_held(*id)).count();
+        !self.layout.machines[at].has_autopilot() || held * 2 > others.len()
     }
 
     /// Whether no other machine has had a machine's host name.
