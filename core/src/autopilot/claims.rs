@@ -62,6 +62,8 @@ pub struct Claims {
     /// The one that was heard last is at the end.
     heard: Vec<HeardClaim>,
     listed: BTreeMap<String, NodeId>,
+    /// The cluster whose list that is.
+    cluster: Option<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -77,11 +79,12 @@ struct HeardClaim {
 impl Claims {
     #[must_use]
     pub fn new(round: Duration, election: Duration) -> Claims {
-        Claims { round, election, heard: Vec::new(), listed: BTreeMap::new() }
+        Claims { round, election, heard: Vec::new(), listed: BTreeMap::new(), cluster: None }
     }
 
     /// Takes the member list from a survey.
     pub fn observe(&mut self, survey: &Survey) {
+        self.cluster = survey.best_informed().map(|it| it.cluster.id);
         let members = survey.best_informed().into_iter().flat_map(|it| &it.cluster.members);
         self.listed = members
             .flat_map(|(id, it)| it.peer_urls.iter().map(|url| (url.clone(), *id)))
@@ -98,7 +101,8 @@ impl Claims {
     /// name to show, so it is enough that the others list it.
     #[must_use]
     pub fn vouches_for(&self, own: &Report, url: &String, peer: &Report) -> bool {
-        let is_listed = self.listed.get(url) == Some(&peer.member());
+        let is_listed = self.listed.get(url) == Some(&peer.member())
+            && peer.running().map(|it| it.cluster.id) == self.cluster;
         own.running().is_none() && !peer.has_autopilot() && is_listed
     }
 

@@ -51,27 +51,27 @@ pub(crate) fn rival_at_start(
     rival.map(|(url, _)| url.clone()).or(last.filter(remains))
 }
 
-/// The peer in a forked history that counts most: one whose cluster has several voters, if there is any.
+/// A peer that has removed the member and still lists one that the member has removed, as after `--force-new-cluster` on
+/// both sides. Each may have writes that the other lacks. One whose cluster has several voters comes first.
 pub(super) fn forked_peer<'a>(
     survey: &'a Survey,
     own: &Running,
 ) -> Option<(&'a String, &'a Running)> {
-    survey.fellows(own).filter(|(_, it)| has_forked(own, it)).max_by_key(|(_, it)| it.has_peers())
+    let drops_me = |it: &Running| it.cluster.removed.contains(&own.id);
+    let forks = survey.fellows(own).filter(|(_, it)| drops_me(it) && lists_removed(it, own));
+    forks.filter(|_| !drops_me(own)).max_by_key(|(_, it)| it.has_peers())
 }
 
-/// Whether a peer has removed the member and still lists one that the member has removed, as after `--force-new-cluster`
-/// on both sides. One history cannot have both. Each may have writes that the other lacks.
-fn has_forked(own: &Running, peer: &Running) -> bool {
-    let is_dropped = |id| own.cluster.removed.contains(id);
-    peer.cluster.removed.contains(&own.id)
-        && !is_dropped(&own.id)
-        && peer.cluster.members.keys().any(is_dropped)
+/// Whether a peer lists a member that this one has removed. It is then behind, or in another history.
+fn lists_removed(peer: &Running, own: &Running) -> bool {
+    peer.cluster.members.keys().any(|id| own.cluster.removed.contains(id))
 }
 
 /// For a sole voter that starts: a peer that has gone on beyond its log, in the same history.
 pub(crate) fn ahead_of_own_log(survey: &Survey) -> Option<&String> {
     let own = survey.own().running()?;
-    let ahead = survey.fellows(own).find(|(_, it)| it.applied > own.last.1 && !has_forked(own, it));
+    let ahead =
+        survey.fellows(own).find(|(_, it)| it.applied > own.last.1 && !lists_removed(it, own));
     ahead.map(|(url, _)| url).or_else(|| knows_later_voter(survey, own))
 }
 
@@ -83,7 +83,7 @@ fn knows_later_voter<'a>(survey: &'a Survey, own: &Running) -> Option<&'a String
         let is_applied = |voter| survey.reports[*url].has_autopilot() || has_served(voter);
         is_later(it.id) && it.cluster.voters().any(|(id, voter)| is_later(id) && is_applied(voter))
     };
-    survey.fellows(own).filter(|(_, it)| !has_forked(own, it)).find(knows).map(|(url, _)| url)
+    survey.fellows(own).filter(|(_, it)| !lists_removed(it, own)).find(knows).map(|(url, _)| url)
 }
 
 /// A cluster's right to serve in place of another one. Earlier fields count more.

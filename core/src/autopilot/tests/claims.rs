@@ -73,3 +73,20 @@ fn a_restart_at_a_new_address_does_not_wait_for_a_process_that_has_hung_up() {
         assert_eq!(contest.is_some(), waits, "{answered_as:?}, {calls_again}");
     }
 }
+
+#[test]
+fn the_list_of_its_peers_vouches_to_an_empty_member_for_a_plain_one_of_their_cluster() {
+    for (places, is_vouched_for) in [
+        ("lost leader voter=0", true),
+        ("lost leader voter+foreign=0", false),
+        ("lost leader unlisted=0", false),
+        ("lost leader voter", false),
+        ("voter leader voter=0", false),
+    ] {
+        let (mut claims, mut survey) =
+            (Claims::new(Duration::from_secs(3), Duration::from_secs(1)), survey(places, 1, 2));
+        let third = survey.reports.remove(&url(3)).expect("it answers");
+        claims.observe(&survey);
+        assert_eq!(claims.vouches_for(survey.own(), &url(3), &third), is_vouched_for, "{places}");
+    }
+}

@@ -84,12 +84,14 @@ fn of_two_forced_members_neither_is_an_old_copy_and_neither_serves_beside_the_ot
 }
 
 #[test]
-fn a_forked_peer_does_not_hide_that_a_log_is_an_old_copy() {
-    let mut survey = split("a:1 a:2 a:13*");
-    running_at(&mut survey, 1).cluster.removed = [NodeId(2)].into();
-    running_at(&mut survey, 2).cluster.removed = [NodeId(1)].into();
-    running_at(&mut survey, 3).applied = Index(9);
-    assert_eq!(ahead_of_own_log(&survey), Some(&url(3)));
+fn only_a_peer_in_the_same_history_shows_that_a_forced_log_is_an_old_copy() {
+    for (places, is_old) in [("a:1 a:2 a:13*", true), ("a:1 a:2 a:123", false)] {
+        let mut survey = split(places);
+        running_at(&mut survey, 1).cluster.removed = [NodeId(2)].into();
+        running_at(&mut survey, 2).cluster.removed = [NodeId(1)].into();
+        running_at(&mut survey, 3).applied = Index(9);
+        assert_eq!(ahead_of_own_log(&survey), is_old.then_some(&url(3)), "{places}");
+    }
 }
 
 #[test]

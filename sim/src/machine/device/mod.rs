@@ -316,15 +316,15 @@ impl Device {
         recovery.finish().ok().map(|(_, recovered)| recovered)
     }
 
-    /// Whether the files that it gives up, or has last quarantined, have no entry and no state, or were never written.
-    /// Their member has then acknowledged nothing, and cannot tell them from an old copy.
+    /// Whether the files that it gives up, or has last quarantined, have no entry and no state. Their member has then
+    /// acknowledged nothing, and cannot tell them from an old copy.
     pub(crate) fn has_given_up_empty_log(&self) -> bool {
         let files = match self.has_files() {
             true => Some(self.clone()),
             false => self.quarantine.copies().pop().map(|(_, files)| files),
         };
         let recovered = files.and_then(|mut it| it.recover());
-        recovered.is_none_or(|it| it.checkpoint.is_none() && it.entries.is_empty())
+        recovered.is_some_and(|it| it.checkpoint.is_none() && it.entries.is_empty())
     }
 
     /// Whether it has any files but etcd's.
