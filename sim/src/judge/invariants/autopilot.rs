@@ -45,8 +45,7 @@ pub struct Ledger {
     size_at_rest: Option<usize>,
     /// Without a fault since the cluster was last at rest: that time, or that of the last acknowledgement.
     undisturbed: Option<Instant>,
-    /// Whether no write was acknowledged since the last fault. All clients may then wait for TCP's next retransmission.
-    awaits_clients: bool,
+    last_acknowledgement: Instant,
 }
 
 #[derive(Debug)]
@@ -205,7 +204,7 @@ impl Ledger {
 
     /// There is a fault, or a step that cannot keep the quorum.
     pub fn disturb(&mut self) {
-        (self.undisturbed, self.awaits_clients) = (None, true);
+        self.undisturbed = None;
     }
 
     /// The cluster is as declared, and has no fault.
@@ -416,7 +415,7 @@ impl Ledger {
             format!("{cluster:x} goes back to revision {revision} with {key:?}")
         })?;
         self.undisturbed = self.undisturbed.and(Some(write.ended));
-        self.awaits_clients = false;
+        self.last_acknowledgement = write.ended;
         record.writes.insert(revision, write);
         self.outlive_heirs(position);
         Ok(())
@@ -472,8 +471,9 @@ impl Ledger {
         require(running >= majority(voters), "planned", || {
             format!("{running} of {voters} voters run")
         })?;
-        let stalls = !self.awaits_clients && now.since(since) >= election * STALL;
-        require(!stalls, "planned", || String::from("writes stall"))
+        // TCP doubles its pauses, so after an outage a client may stay silent for as long again.
+        let patience = election * STALL + since.since(self.last_acknowledgement);
+        require(now.since(since) < patience, "planned", || String::from("writes stall"))
     }
 }
 

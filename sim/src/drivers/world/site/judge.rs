@@ -343,7 +343,10 @@ impl Site<'_> {
         let is_needed = |at: &usize| {
             self.records.is_intact(*at) && self.records.volumes[*at].member == volume.member
         };
-        let is_last = volume.member.is_some()
+        // A plain member that joins has no files before the leader sends it something.
+        let has_had_state =
+            |it| self.records.applied.get(&it).is_none_or(|it| !it.members.is_empty());
+        let is_last = volume.member.is_some_and(has_had_state)
             && self.layout.ours().into_iter().filter(is_needed).eq([at])
             && !machine.device.borrow().has_given_up_empty_log();
         require(!is_last || self.records.is_given_up, "stays", || {
