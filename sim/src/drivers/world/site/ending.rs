@@ -100,7 +100,7 @@ impl Site<'_> {
     }
 
     /// The machines that run at a listed URL, and have the files of that member, or none and can join.
-    fn in_place(&self) -> Vec<usize> {
+    pub(super) fn in_place(&self) -> Vec<usize> {
         let is_in_place = |at: &usize| {
             let held = self.records.volumes[*at].member.map(|(_, id)| id);
             let listed = self.entry_at(*at).map(|(id, _)| id);

@@ -142,7 +142,11 @@ impl Site<'_> {
             let mut lists = lists.filter(|(it, _)| it.0 == cluster && it.1 != id && has_run(it.1));
             let is_unseen = is_unseen_in(&self.records.clusters[&cluster].newest.cluster)
                 || is_plain && lists.any(|(_, list)| is_unseen_in(list));
-            let joins_as_in_etcd = is_plain || self.records.added.contains(&self.url_of(at));
+            // `--self-repair` does the same where the others have no quorum that could replace its id.
+            let cannot_repair =
+                !self.layout.machines[at].has_autopilot() && !self.has_majority(&self.in_place());
+            let joins_as_in_etcd =
+                is_plain || cannot_repair || self.records.added.contains(&self.url_of(at));
             require(is_unseen && joins_as_in_etcd, "one-voter", || {
                 format!("{} is given the id {id}, which has run on another volume", name(at))
             })?;
