@@ -88,7 +88,7 @@ use incarnation::Incarnation;
 use leadership::Leadership;
 use lease_waiters::LeaseWaiters;
 use links::PeerLinks;
-use long_work::{LongWork, StateUse};
+use long_work::LongWork;
 use maintenance::Maintenance;
 use next_change::NextChange;
 use outbox::OutputQueue;
@@ -362,9 +362,7 @@ impl Node {
             while let Some(ready) = self.raft.poll() {
                 match ready {
                     Ready::Send { to, message } => match message.body {
-                        Body::Snapshot { .. } => {
-                            self.copy_state(StateUse::Snapshot { to, term: message.term })
-                        }
+                        Body::Snapshot { .. } => self.send_state(to, message.term),
                         _ => self.outbox.push(Output::Send { to, message }),
                     },
                     Ready::Persist { mark, write } => {

@@ -1,8 +1,10 @@
-//! Installing snapshots.
+//! Sending and installing snapshots.
 //!
 //! A follower installs a snapshot in memory at once, and acknowledges it to the leader when it is durable.
 
+use super::long_work::StateUse;
 use super::{Node, Restored, start};
+use crate::command::AlarmKind;
 use crate::note::Note;
 use crate::output::Output;
 use crate::raft::{Body, Message};
@@ -17,6 +19,25 @@ impl Node {
     #[must_use]
     pub fn lineage(&self) -> u64 {
         self.checkpoints.lineage()
+    }
+
+    /// A leader that the alarm `CORRUPT` names sends nobody its state: the receiver would make a majority for it. Only a
+    /// leader can end that peer's wait, so it hands over to a voter that the alarm does not name.
+    pub(super) fn send_state(&mut self, to: NodeId, term: Term) {
+        let is_corrupt = |id| self.state.alarms().all().contains(&(id, AlarmKind::Corrupt));
+        if !is_corrupt(self.config.id) {
+            return self.copy_state(StateUse::Snapshot { to, term });
+        }
+        let can_lead = |id: &NodeId| {
+            self.raft.config().votes(*id)
+                && self.links.connected(self.now, *id)
+                && self.raft.matched(*id) >= Some(self.raft.commit())
+        };
+        let heir = self.raft.config().ids().filter(|id| !is_corrupt(*id)).find(can_lead);
+        self.raft.snapshot_ended(to, false);
+        if let Some(heir) = heir {
+            self.raft.transfer_leader(self.now, heir);
+        }
     }
 
     /// A snapshot arrived. If raft accepts it, it is installed within this step: later inputs of the

@@ -4,6 +4,7 @@ mod alone;
 mod among_peers;
 mod budget;
 mod compact_at_quota;
+mod corrupt_leader;
 mod handover;
 mod large;
 mod lone_member;

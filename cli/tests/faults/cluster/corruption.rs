@@ -21,7 +21,6 @@ use keel_wire::files::restore::snapshot;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use pb::maintenance_client::MaintenanceClient;
-use std::cmp::Reverse;
 use std::path::Path;
 use std::time::Duration;
 
@@ -179,22 +178,17 @@ fn a_member_that_holds_something_else_is_found_and_repairs_itself() {
 fn a_member_that_was_found_gives_nobody_its_state() {
     let gate = ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=1s"];
     with_cluster(3, &gate, async |cluster| {
-        // A member without a state asks the others in the order of their ids: the corrupt one has
-        // to come first.
-        let mut members = Vec::new();
-        for member in cluster.members.drain(..) {
-            members.push((member.id().await, member));
-        }
-        members.sort_by_key(|(id, _)| Reverse(*id));
-        cluster.members.extend(members.into_iter().map(|(_, member)| member));
         let (launch, _) = make_liar(cluster).await;
-        let _liar = Server::spawn(launch);
+        let liar = Server::spawn(launch);
         let leader = cluster.addrs()[0].clone();
         let (revision, physical) = (cluster.wait_until_equal().await, false);
         let request = pb::CompactionRequest { revision, physical };
         ask(&leader, &request).await;
         raised(&leader).await;
-        let mut lost = cluster.members.pop().expect("two members");
+        // A state comes from the leader, and any election may choose the corrupt member.
+        cluster.members.insert(0, liar);
+        cluster.move_leader(0).await;
+        let mut lost = cluster.members.pop().expect("three members");
         lost.lose_data();
         lost.launch.add_flags(&["--self-repair"]);
         // No member is healthy while the alarm is active.

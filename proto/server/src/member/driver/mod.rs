@@ -36,7 +36,6 @@ use crate::peer::{Channel, PeerInput};
 use deferred::DeferredInputs;
 use files::FileEvent;
 use keel_core::autopilot::QuarantineReason;
-use keel_core::command::AlarmKind;
 use keel_core::raft::Body;
 use keel_core::{Index, Input, Instant, NodeId, Note, Output, Term};
 use keel_host::{Failure, Host, Time};
@@ -400,9 +399,7 @@ impl<H: Host> Driver<H> {
                     }
                 }
                 Output::SendState { to, message, state } => {
-                    // A member that joins would take the state over, and make a majority for it.
-                    let alarm = (self.node.status().id, AlarmKind::Corrupt);
-                    if state.alarms.contains(&alarm) || !self.links.send_state(to, message, state) {
+                    if !self.links.send_state(to, message, state) {
                         let input = Input::StateSent { peer: to, arrived: false };
                         self.node.step(self.now(), input);
                     }
