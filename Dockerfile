@@ -12,7 +12,7 @@
 #
 # With `--platform`, all of this runs on that platform, so on another machine the compiler is emulated, and takes
 # hours. `--build-arg DIST=--built` takes programs that were built outside instead: see docs/getting-started/install.md.
-ARG BUILD_BASE=rust:1.95-bookworm
+ARG BUILD_BASE=rust:1.100-bookworm
 ARG DEV_BASE=debian:bookworm
 
 FROM ${BUILD_BASE} AS build

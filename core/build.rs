@@ -11,7 +11,7 @@ use std::{fs, io};
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=src");
-    let id = format!("{:x}", tree_id(Path::new("src"))?);
+    let id = String::from_iter(tree_id(Path::new("src"))?.iter().map(|it| format!("{it:02x}")));
     println!("cargo::rustc-env=KEEL_CORE_TREE={id:.12}");
     Ok(())
 }

@@ -9,7 +9,7 @@ from typing import Any
 
 Json = Any
 
-FORMAT_VERSION = 57
+FORMAT_VERSION = 61
 
 # rustdoc gives the module that defines a foreign item, which may be private. The item is taken to be public in the
 # longest of these that contains that module, or else at the top of its crate or in a top module of `std`.
@@ -38,7 +38,7 @@ class Crate:
     def __init__(self, file: Path) -> None:
         described = json.loads(file.read_text(encoding="utf-8"))
         if described["format_version"] != FORMAT_VERSION:
-            sys.exit(f"{file} has format {described['format_version']}, not {FORMAT_VERSION}: use Rust 1.95")
+            sys.exit(f"{file} has format {described['format_version']}, not {FORMAT_VERSION}: use Rust 1.100")
         self.name = file.stem
         self.root: int = described["root"]
         self.items: dict[int, Json] = {int(key): item for key, item in described["index"].items()}

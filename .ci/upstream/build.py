@@ -67,6 +67,7 @@ def download(module: Module, query: str) -> Path:
 
 def start_module(folder: Path, name: str) -> None:
     folder.mkdir(parents=True, exist_ok=True)
+    # The line `go` selects the defaults of TLS and HTTP, with which these projects test.
     (folder / "go.mod").write_text(f"module {name}\n\ngo 1.26\n")
 
 

@@ -232,7 +232,9 @@ fn nothing_breaks_replay() {
                 complaints.push(format!("{}:{at}: {}", source.path, line.trim()));
             }
         }
-        for (at, _) in lines_with(&source.shipped, "select! {") {
+        for (at, _) in
+            lines_with(&source.shipped, "select! {").filter(|(_, it)| !it.contains("cfg_select!"))
+        {
             let next = source.shipped.lines().nth(at).unwrap_or_default();
             if !next.trim_start().starts_with("biased;") {
                 complaints.push(format!("{}:{at}: a select that is not biased", source.path));
@@ -299,6 +301,7 @@ fn the_proxies_do_not_depend_on_the_server() {
 #[test]
 fn unsafe_stands_only_where_the_log_is_mapped_and_around_the_ring() {
     let allowed = [
+        "cli/src/bin/etcd.rs",
         "cli/tools/src/name_service.rs",
         "proto/process/src/freeze_guard.rs",
         "proto/storage/src/mapped.rs",

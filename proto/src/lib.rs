@@ -13,8 +13,8 @@ pub mod files {
     pub use keel_wire::files::{FileError, MemorySpill, Spill, bbolt, import, names, restore, wal};
 }
 
-cfg_if::cfg_if! {
-    if #[cfg(unix)] {
+cfg_select! {
+    unix => {
         pub use keel_http2 as http2;
         pub use keel_server::{
             Calls, DriverCall, Handle, HubCall, HubHandle, HubRunner, MemberInfo, Metrics,
@@ -40,4 +40,5 @@ cfg_if::cfg_if! {
             };
         }
     }
+    _ => {}
 }

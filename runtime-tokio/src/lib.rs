@@ -45,8 +45,8 @@ pub mod archive {
     pub use keel_storage::ArchiveStore;
 }
 
-cfg_if::cfg_if! {
-    if #[cfg(unix)] {
+cfg_select! {
+    unix => {
         mod discovery;
         pub mod embed;
         mod health;
@@ -74,6 +74,7 @@ cfg_if::cfg_if! {
         pub use run::{Running, World, resume, resume_member, run, start, start_with_recorder};
         pub use startup::StartupThread;
     }
+    _ => {}
 }
 
 /// The names that [`Config`] and its parts had in commit 5aaa49b.

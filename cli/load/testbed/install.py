@@ -22,7 +22,7 @@ NODE_PACKAGES = "etcd3@1.1.2 @grpc/grpc-js@1.14.7"
 # etcd3 needs an old tenacity. grpcio-tools has the protoc for Rust's client.
 PYTHON_PACKAGES = (
     "etcd3==0.12.0 tenacity==6.1.0 grpcio==1.86.1 grpcio-tools==1.86.1 patroni[etcd3,psycopg3]==4.1.6 "
-    "aetcd==1.0.0 etcd3gw==2.4.2"
+    "aetcd==1.0.0 etcd3gw==2.8.0"
 )
 
 
@@ -48,7 +48,7 @@ def copies(*paths: Path) -> dict[str, str]:
 
 
 def go_module(requirement: str) -> str:
-    return f"module app\n\ngo 1.26\n\nrequire {requirement}\n"
+    return f"module app\n\ngo 1.27\n\nrequire {requirement}\n"
 
 
 def go(cache: Path, app: str = "go") -> list[str]:

@@ -24,15 +24,17 @@ fn main() -> ExitCode {
 
 #[cfg(target_os = "linux")]
 fn tune_memory() {
-    use tikv_jemalloc_ctl::{Access, AsName};
+    use tikv_jemalloc_ctl::{Access, Name};
 
     /// Milliseconds after which jemalloc's thread returns unused memory to the kernel. With the default of ten
     /// seconds, the peaks of several checkpoints would add up.
     const DECAY_MS: isize = 1000;
 
     // For the arena of this thread, and for those to come. If that fails, memory only returns later.
-    for key in ["arena.0.dirty_decay_ms\0", "arenas.dirty_decay_ms\0"] {
-        let _ = key.name().write(DECAY_MS);
+    for key in [c"arena.0.dirty_decay_ms", c"arenas.dirty_decay_ms"] {
+        // SAFETY: both keys hold an `ssize_t`, which any thread may set, and which only times the release of free pages.
+        let name = unsafe { Name::<isize>::from_c_str(key) };
+        let _ = name.and_then(|it| it.write(DECAY_MS));
     }
     // The kernel backs a fragmented heap with huge pages again and again, so a server with many
     // clients would grow to nearly twice its size. A kernel that does not know the call makes none.

@@ -57,7 +57,6 @@ const UNOPTIMISED: &str = "this build is unoptimised and many times slower; for 
                            `cargo install --locked --path cli`";
 
 /// Runs the server until it is stopped.
-#[must_use]
 pub fn main() -> ExitCode {
     keel_process::use_all_descriptors();
     if std::env::args().nth(1).is_some_and(|first| keel_proxy::COMMANDS.contains(&&*first)) {

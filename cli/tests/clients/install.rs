@@ -87,7 +87,7 @@ pub(crate) fn go(version: &str, folder: &str) -> Result<PathBuf, Missing> {
 }
 
 fn go_build(version: &str, verb: &[&str], sources: &[(&str, &str)]) -> Result<PathBuf, Missing> {
-    let mut files = vec![("go.mod", "module client\n\ngo 1.24\n")];
+    let mut files = vec![("go.mod", "module client\n\ngo 1.27\n")];
     files.extend_from_slice(sources);
     let client = format!("go.etcd.io/etcd/client/v3@{version}");
     let dir = once("go", &client, &files, |dir| {
@@ -107,7 +107,7 @@ fn java(main: &Path) -> Result<Command, Missing> {
         fetched(Command::new("mvn").args(list).arg(repository).current_dir(dir))?;
         let sources = JAVA.iter().map(|(file, _)| file).filter(|file| file.ends_with(".java"));
         let mut compile = Command::new("javac");
-        compile.args(["-d", ".", "-cp", &libraries(dir)]).args(sources);
+        compile.args(["--release", "25", "-d", ".", "-cp", &libraries(dir)]).args(sources);
         ToolOutput::of(compile.current_dir(dir)).ok();
         Ok(())
     })?;

@@ -366,7 +366,7 @@ async fn write_during_faults(cluster: &mut Cluster, proxy: &FaultyProxy) -> i64 
         let other = cluster.members[(writes + 1) % 3].endpoint().to_owned();
         let begun = Instant::now();
         // Longer than the interval, so that each round archives something, or fails to.
-        for key in 0.. {
+        for key in 0..=u64::MAX {
             last = put_despite(DURING_ELECTION, &other, &format!("{round}/{key}"), "value").await;
             if begun.elapsed() > Duration::from_millis(1500) {
                 break;
@@ -404,7 +404,7 @@ async fn all_members_die_under_load(dir: &Path, url: &str, variables: &[(&str, S
     wait_for(1).await;
     let addrs = cluster.addrs();
     let write = async |addr: &str| {
-        for key in 0.. {
+        for key in 0..=u64::MAX {
             put(addr, &format!("{addr}/{key}"), "value").await;
         }
     };

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::fmt::Write;
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
 
 /// Whether a character is a letter, mark, number, punctuation, symbol or the ASCII space, as with Go's
 /// `strconv.IsPrint`.
@@ -10,11 +11,8 @@ pub fn is_printable(char: char) -> bool {
     if char.is_ascii() {
         return !char.is_ascii_control();
     }
-    // The standard library has Unicode's table, but offers it only this way. It would escape a combining
-    // mark at the start of a text, so a space comes first.
-    let mut text = [b' '; 5];
-    let end = 1 + char.encode_utf8(&mut text[1..]).len();
-    str::from_utf8(&text[..end]).is_ok_and(|text| text.escape_debug().nth(1) == Some(char))
+    let group = char.general_category_group();
+    !matches!(group, GeneralCategoryGroup::Separator | GeneralCategoryGroup::Other)
 }
 
 /// Whether a character takes no room, commands a terminal, or changes the order or the lines of what is

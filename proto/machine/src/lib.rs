@@ -9,8 +9,8 @@ pub mod clock;
 pub mod connect;
 
 // What only programs that listen need.
-cfg_if::cfg_if! {
-    if #[cfg(unix)] {
+cfg_select! {
+    unix => {
         #[doc(hidden)]
         pub mod init_daemon;
         #[doc(hidden)]
@@ -24,4 +24,5 @@ cfg_if::cfg_if! {
         #[doc(hidden)]
         pub mod usage;
     }
+    _ => {}
 }

@@ -33,8 +33,8 @@ pub use background_sync::SyncedFile;
 pub use data_dir::{DataDir, LOCK_FILE, WAL_STAND_IN, is_stand_in_file, lock};
 pub use etcd_dir::EtcdDir;
 
-cfg_if::cfg_if! {
-    if #[cfg(unix)] {
+cfg_select! {
+    unix => {
         mod compat;
         pub mod disk;
         mod import;
@@ -46,4 +46,5 @@ cfg_if::cfg_if! {
         pub use import::claim_etcd_files;
         pub use compat::{import_etcd_files, take_over_etcd_files};
     }
+    _ => {}
 }

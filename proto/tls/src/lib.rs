@@ -58,8 +58,8 @@ pub use suites::Suites;
 #[doc(hidden)]
 pub use x509::KeyKind;
 
-cfg_if::cfg_if! {
-    if #[cfg(unix)] {
+cfg_select! {
+    unix => {
         mod hello;
         mod inspect;
         mod origin;
@@ -73,6 +73,7 @@ cfg_if::cfg_if! {
         pub use self_signed::SelfSigned;
         pub use server::{ClientRequirements, ServerTls};
     }
+    _ => {}
 }
 
 use keel_base::Logger;

@@ -151,7 +151,7 @@ impl<H: Host> PortServer<H> {
         port: Option<Arrivals<L>>,
         limit: &ConnectionLimit<L::Socket>,
     ) -> Infallible {
-        let Some((mut listener, waiting)) = port else { return pending().await };
+        let Some((mut listener, waiting)) = port else { pending::<!>().await };
         for (socket, peer) in waiting {
             let permit = limit.acquire_permit().await;
             let slot = self.admission.connection_slot(&limit.own_slots).await;

@@ -139,7 +139,7 @@ impl Cache {
             self.forget(&oldest);
         }
         // A response for a given revision never changes.
-        let keys = Some(keys).filter(|_| revision <= 0);
+        let keys = (revision <= 0).then_some(keys);
         match &keys {
             Some(Keys::One(key)) => {
                 self.single.entry(key.clone()).or_default().push(request.clone());

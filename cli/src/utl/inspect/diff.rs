@@ -78,7 +78,7 @@ pub(super) async fn run(
             while let Some(change) = pairs.next()? {
                 let (nth, line) = describe(&change);
                 counts[nth] += 1;
-                match Some(&change).filter(|_| diff.decode).and_then(changed_lines) {
+                match diff.decode.then_some(&change).and_then(changed_lines) {
                     Some(lines) => page.line(format_args!("{}\n{lines}", headline(&change)))?,
                     None => page.line(line)?,
                 }

@@ -246,7 +246,7 @@ fn line(stored: &Stored, args: &History) -> String {
         LeaseId(lease) => format!(" lease {lease:x}"),
     };
     let (create, version) = (fields.create, fields.version);
-    let value = match Some(fields.value).filter(|_| args.decode).and_then(kubernetes::object) {
+    let value = match args.decode.then_some(fields.value).and_then(kubernetes::object) {
         Some(yaml) => format!("a Kubernetes object{lease}\n{yaml}"),
         None => format!("{}{lease}", shown(fields.value)),
     };

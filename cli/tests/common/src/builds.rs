@@ -13,6 +13,9 @@ pub const LAST_RELEASE: &str = "2d497166cd5b370c812c037ce40e0c31bbdc99a1";
 /// features. No test waits for their code.
 const COMPILED_AGAIN: [&str; 4] = ["clap_builder", "glommio", "object_store", "prost-reflect"];
 
+/// The folder of a profile in which cargo keeps all that it has built, by package.
+const PACKAGES: &str = "build";
+
 /// The root of this checkout.
 pub fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("a workspace above")
@@ -80,24 +83,23 @@ fn profile_flags(folder: &str) -> Vec<String> {
 
 /// Saves minutes: cargo takes from these what has the version, features and flags that it needs.
 fn copy_built_dependencies(built: &Path, to: &Path) {
-    for folder in [".fingerprint", "build", "deps"] {
-        files::create_dir_all(to.join(folder));
-        let mut dependencies = files::list(&built.join(folder));
-        dependencies.retain(|path| {
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            !name.contains("keel") && (folder != "deps" || name.starts_with("lib"))
-        });
-        Tool::new("cp").args("-pRu").args(&dependencies).ok(&[to.join(folder)]);
-    }
+    files::create_dir_all(to.join(PACKAGES));
+    let mut dependencies = files::list(&built.join(PACKAGES));
+    dependencies.retain(|it| !is_ours(it));
+    Tool::new("cp").args("-pRu").args(&dependencies).ok(&[to.join(PACKAGES)]);
 }
 
 /// Cargo does not look for changes in its checkouts, and would install the crates of an earlier run.
 pub fn forget_own_crates(built: &Path) {
     // The directory is missing before the first build.
-    for entry in fs::read_dir(built.join(".fingerprint")).into_iter().flatten() {
-        let entry = entry.expect("the directory can be listed");
-        if entry.file_name().to_string_lossy().starts_with("keel-") {
-            fs::remove_dir_all(entry.path()).expect("a fingerprint can be removed");
+    for entry in fs::read_dir(built.join(PACKAGES)).into_iter().flatten() {
+        let package = entry.expect("the directory can be listed").path();
+        if is_ours(&package) {
+            files::remove_dir_all(package);
         }
     }
+}
+
+fn is_ours(package: &Path) -> bool {
+    package.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"keel-"))
 }

@@ -66,6 +66,7 @@ fn build(version: &str) -> Result<PathBuf, String> {
     if done.exists() {
         return Ok(dir);
     }
+    // The line `go` selects the defaults of TLS and HTTP, which must be those of etcd's own builds.
     fs::write(dir.join("go.mod"), "module peers\n\ngo 1.26\n").map_err(|e| e.to_string())?;
     let programs =
         ["server", "etcdctl", "etcdutl"].map(|name| format!("go.etcd.io/etcd/{name}/v3"));
@@ -100,7 +101,7 @@ pub fn go_tool(dir: &Path) -> Command {
 fn go(dir: &Path, verb: &[&str], what: &[&str]) -> Result<(), String> {
     let run = go_tool(dir).args(verb).args(what).output();
     match run {
-        Err(error) => Err(format!("go cannot be run ({error}): install Go 1.26 or later")),
+        Err(error) => Err(format!("go cannot be run ({error}): install Go 1.27 or later")),
         Ok(out) if out.status.success() => Ok(()),
         Ok(out) => {
             let stderr = String::from_utf8_lossy(&out.stderr);

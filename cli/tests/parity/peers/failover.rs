@@ -37,8 +37,8 @@ fn etcds_client_goes_on_while_members_die() {
         ctl.ok("put k begun");
         let mut last = next_lines(&mut watch, 3);
         assert_eq!(last, ["PUT", "k", "begun"]);
-        for nth in 0..3 {
-            cluster.members[nth].kill();
+        for (nth, member) in cluster.members.iter_mut().enumerate() {
+            member.kill();
             let (key, value) = (format!("k{nth}"), format!("without {nth}"));
             // A write may meet the dead member, and the client does not repeat it: its user does.
             ctl.retry(
@@ -48,7 +48,7 @@ fn etcds_client_goes_on_while_members_die() {
             assert_eq!(ctl.ok(&["get", &key]), format!("{key}\n{value}\n"));
             last = news(&mut watch, &last);
             assert_eq!(last, ["PUT", &key, &value], "the watch moved on");
-            cluster.members[nth].revive().await;
+            member.revive().await;
         }
         next_lines(&mut renewals, 1);
         let left = ctl.ok(&["lease", "timetolive", &lease, "--keys"]);

@@ -290,6 +290,7 @@ impl DnsQuery<'_> {
             opt_codes: Vec::new(),
             udp_packet_size: PACKET_MAX,
             version: 0,
+            flags: 0,
         });
         let name = Name::new_unchecked(self.name);
         packet.questions.push(Question::new(name, self.kind.into(), CLASS::IN.into(), false));

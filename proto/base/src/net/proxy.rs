@@ -44,7 +44,7 @@ fn choose(place: &str, proxy: &str, exceptions: &str) -> Option<Intercept> {
     let proxy = if proxy.contains("://") { proxy.to_owned() } else { format!("http://{proxy}") };
     // The host follows the last `@`, so the others belong to the login.
     let proxy = proxy.replacen('@', "%40", proxy.matches('@').count().saturating_sub(1));
-    let matcher = Matcher::builder().https(proxy).no(hosts.join(",")).build();
+    let matcher = Matcher::builder().https(proxy).no(hosts.join(",")).build_lossy();
     matcher.intercept(&format!("https://{place}").parse().ok()?)
 }
 

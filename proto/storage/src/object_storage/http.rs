@@ -70,7 +70,7 @@ impl HttpConnector for StoreConnector {
             None => Matcher::from_env(),
             Some(proxy) => {
                 let except = options.get_config_value(&ClientConfigKey::ProxyExcludes);
-                Matcher::builder().all(proxy).no(except.unwrap_or_default()).build()
+                Matcher::builder().all(proxy).no(except.unwrap_or_default()).build_lossy()
             }
         };
         let dialer = StoreDialer { proxies: Arc::new(proxies), tls: self.tls.clone() };

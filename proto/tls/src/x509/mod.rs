@@ -24,14 +24,15 @@ pub(super) use certificate::{Certificate, Purpose};
 pub(super) use chains::Roots;
 pub use public_key::KeyKind;
 
-cfg_if::cfg_if! {
-    if #[cfg(unix)] {
+cfg_select! {
+    unix => {
         mod revocation;
 
         pub(super) use der::Malformed;
         pub(super) use public_key::{PublicKey, rsa_bits};
         pub(super) use revocation::{is_cut_short, revoked_serials};
     }
+    _ => {}
 }
 
 use rustls::{CertificateError, Error, OtherError};

@@ -46,7 +46,7 @@ impl Slots {
 
     fn try_take(self: &Arc<Slots>) -> Option<Slot> {
         let one_more = |taken| (taken < self.size()).then_some(taken + 1);
-        self.taken.fetch_update(SeqCst, SeqCst, one_more).ok()?;
+        self.taken.try_update(SeqCst, SeqCst, one_more).ok()?;
         Some(Slot(Some(Arc::clone(self))))
     }
 

@@ -53,7 +53,7 @@ impl OutputBudget {
 
     fn take_piece(&self) -> Option<()> {
         let take = |spent| (spent < self.bytes).then_some(spent + PIECE_BYTES);
-        self.spent.fetch_update(Relaxed, Relaxed, take).ok().map(drop)
+        self.spent.try_update(Relaxed, Relaxed, take).ok().map(drop)
     }
 
     /// Those who wait get the new bytes first, or the others could take all of them each time.

@@ -66,7 +66,7 @@ impl ClientLibrary {
             ClientLibrary::Go35 => "v3.5.37",
         };
         let client = GoClient::build(release).await.map(Some);
-        client.map_err(|it| format!("--client go needs Go 1.26 and access to its modules: {it}"))
+        client.map_err(|it| format!("--client go needs Go 1.27 and access to its modules: {it}"))
     }
 }
 

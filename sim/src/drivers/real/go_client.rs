@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const SOURCES: [(&str, &str); 2] =
     [("main.go", include_str!("go/main.go")), ("sessions.go", include_str!("go/sessions.go"))];
-const MODULE: &str = "module client\n\ngo 1.26\n\nrequire go.etcd.io/etcd/client/v3";
+const MODULE: &str = "module client\n\ngo 1.27\n\nrequire go.etcd.io/etcd/client/v3";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The built program. It is removed when this is dropped.

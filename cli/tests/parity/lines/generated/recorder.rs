@@ -182,7 +182,7 @@ impl Recorder {
         let plain = pb::WatchResponse { header: HEADER, watch_id, ..Default::default() };
         let created = pb::WatchResponse { created: true, ..plain.clone() };
         let cancelled = pb::WatchResponse { canceled: true, compact_revision: 4, ..plain };
-        let responses = [Some(created), Some(cancelled).filter(|_| !self.keeps_watches)];
+        let responses = [Some(created), (!self.keeps_watches).then_some(cancelled)];
         responses.iter().flatten().map(Message::encode_to_vec).collect()
     }
 }

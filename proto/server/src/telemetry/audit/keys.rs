@@ -14,8 +14,8 @@ const KEYS_MAX: usize = 16 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct NamedKeys {
     /// The bytes of all keys and range ends, one after the other.
-    bytes: SmallVec<[u8; 64]>,
-    keys: SmallVec<[NamedKey; 1]>,
+    bytes: SmallVec<u8, 64>,
+    keys: SmallVec<NamedKey, 1>,
     /// The bytes of keys and values that were read or written.
     pub(super) volume: u32,
     /// The keys that found no room.
@@ -145,7 +145,7 @@ impl NamedKeys {
             self.more += 1;
             return;
         }
-        self.bytes.extend_from_slice(key);
+        self.bytes.extend(key);
         self.bytes.extend(end.iter().copied());
         self.keys.push(named);
     }

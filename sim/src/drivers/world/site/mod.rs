@@ -183,7 +183,7 @@ impl Site<'_> {
 /// Puts new keys through one machine, whichever cluster that belongs to.
 async fn write(net: WorldNet, machine: Rc<Machine>, results: mpsc::Sender<Acknowledgement>) {
     let (knobs, mut writer) = (&net.context.knobs, KeyWriter::new(&net, machine.at));
-    for number in 0_u64.. {
+    for number in 0..=u64::MAX {
         tokio::time::sleep(knobs.think.max(knobs.tick)).await;
         let (key, sent) =
             (Bytes::from(format!("{}/{number}", machine.name())), net.context.now.get());
