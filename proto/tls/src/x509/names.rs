@@ -1,16 +1,22 @@
 //! The names in a certificate: the common name, and hosts, mailboxes and URIs.
 
-use super::der::{Oid, read};
-use asn1::{Asn1Read, SequenceOf, Set, Tlv};
+use super::der::{Oid, Timestamp, read};
+use asn1::{Asn1Read, BitString, ObjectIdentifier, SequenceOf, Set, Tlv};
 use std::net::{IpAddr, Ipv6Addr};
 
 const COMMON_NAME: Oid<'_> = Oid(&[0x55, 4, 3]);
 
+const BOOLEAN: u8 = 1;
+const INTEGER: u8 = 2;
+const BIT_STRING: u8 = 3;
+const OBJECT_IDENTIFIER: u8 = 6;
 const UTF8_STRING: u8 = 12;
 const NUMERIC_STRING: u8 = 18;
 const PRINTABLE_STRING: u8 = 19;
 const T61_STRING: u8 = 20;
 const IA5_STRING: u8 = 22;
+const UTC_TIME: u8 = 23;
+const GENERALIZED_TIME: u8 = 24;
 const BMP_STRING: u8 = 30;
 
 /// The tags of alternative names and of constraints on them.
@@ -25,14 +31,13 @@ struct Attribute<'a> {
     value: Tlv<'a>,
 }
 
-/// The common name of a subject or an issuer: the last one, or empty. `None` if any attribute is
+/// The common name of a subject or an issuer: the last one that is text, or empty. `None` if any attribute is
 /// malformed.
 pub(super) fn common_name(name: &[u8]) -> Option<String> {
     let mut common_name = String::new();
     for set in read::<SequenceOf<'_, Set<'_>>>(name)? {
         for Attribute { id, value } in attributes(set).ok()? {
-            let text = text(value.tag().as_u8()?, value.data())?;
-            if id == COMMON_NAME {
+            if let Some(text) = text(&value)?.filter(|_| id == COMMON_NAME) {
                 common_name = text;
             }
         }
@@ -47,19 +52,25 @@ fn attributes<'a>(set: Set<'a>) -> asn1::ParseResult<Vec<Attribute<'a>>> {
     })
 }
 
-/// A string of any type that Go reads.
-fn text(tag: u8, bytes: &[u8]) -> Option<String> {
+/// An attribute's value, if it is a string of a type that Go reads. `None` if it is malformed.
+fn text(value: &Tlv<'_>) -> Option<Option<String>> {
+    let (bytes, der) = (value.data(), value.full_data());
     let is_printable = |byte: &u8| byte.is_ascii_alphanumeric() || b" '()+,-./:=?*&".contains(byte);
     let is_numeric = |byte: &u8| byte.is_ascii_digit() || *byte == b' ';
-    let latin1 = || bytes.iter().copied().map(char::from).collect();
-    match tag {
-        UTF8_STRING => String::from_utf8(bytes.to_vec()).ok(),
+    let latin1 = || Some(bytes.iter().copied().map(char::from).collect());
+    match value.tag().as_u8()? {
+        UTF8_STRING => String::from_utf8(bytes.to_vec()).ok().map(Some),
         NUMERIC_STRING => bytes.iter().all(is_numeric).then(latin1),
         PRINTABLE_STRING => bytes.iter().all(is_printable).then(latin1),
         IA5_STRING => bytes.is_ascii().then(latin1),
         T61_STRING => Some(latin1()),
-        BMP_STRING => ucs2(bytes),
-        _ => None,
+        BMP_STRING => ucs2(bytes).map(Some),
+        BOOLEAN => read::<bool>(der).and(Some(None)),
+        INTEGER => read::<i64>(der).and(Some(None)),
+        BIT_STRING => read::<BitString<'_>>(der).and(Some(None)),
+        OBJECT_IDENTIFIER => read::<ObjectIdentifier>(der).and(Some(None)),
+        UTC_TIME | GENERALIZED_TIME => read::<Timestamp>(der).and(Some(None)),
+        _ => Some(None),
     }
 }
 
@@ -203,7 +214,9 @@ mod tests {
             (26, b"visible", None),
         ];
         for (tag, bytes, expected) in table {
-            assert_eq!(text(tag, bytes).as_deref(), expected, "{tag} {bytes:?}");
+            let der = [&[tag, bytes.len() as u8], bytes].concat();
+            let text = text(&read(&der).expect("it has a tag and a length"));
+            assert_eq!(text.flatten().as_deref(), expected, "{tag} {bytes:?}");
         }
     }
 

@@ -32,7 +32,9 @@ pub fn rows(verdicts: &[&str]) -> Vec<Row> {
 pub fn random_text(seed: u64) -> String {
     let mut random = Random::stream(seed, "chain");
     let mut below = |bound: usize| random.below(bound as u64) as usize;
-    let pools = [rows(&["takes"]), rows(&["takes", "refuses"])];
+    let mut pools = [rows(&["takes"]), rows(&["takes", "refuses"])];
+    // Go 1.27 refuses every IPv4-mapped address. Without a constraint keel takes it, as etcd's releases do.
+    pools[1].retain(|row| !row.text.contains("::ffff:"));
     let mut levels = vec![String::from("."); 2 + below(4)];
     let last = levels.len() - 1;
     for pool in [&pools[0], &pools[0], &pools[1]].into_iter().skip(below(2)) {
