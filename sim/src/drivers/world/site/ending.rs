@@ -10,6 +10,7 @@ use crate::language::Action;
 use crate::machine::member::name;
 use crate::run::Violation;
 use keel_core::Instant;
+use keel_wire::messages::autopilot::DetailedPage;
 
 /// For how many election timeouts the operator follows advice. A leader may wait out several silent members.
 const ADVICE_PATIENCE: u32 = 240;
@@ -164,7 +165,13 @@ impl Site<'_> {
     fn serve_without_the_dead(&mut self) -> Result<(), Violation> {
         let since = self.now();
         self.advise_until(("advice", "service by an intact majority"), false, |site| {
-            let running = site.layout.select(|it| it.is_ours() && it.is_on);
+            let mut running = site.layout.select(|it| it.is_ours() && it.is_on);
+            // A copy that has met its original does not take its place by itself.
+            running.retain(|at| {
+                let says_so =
+                    |page: DetailedPage| page.page.activity.contains("is a copy of another");
+                !(site.records.volumes[*at].is_copy && site.page(*at).is_some_and(says_so))
+            });
             site.has_served(since) || !site.has_majority(&running)
         })
     }

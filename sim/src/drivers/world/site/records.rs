@@ -178,8 +178,10 @@ impl Records {
     /// Whether these machines have the current volumes of most of its voters, also by the membership that one of them
     /// has applied. Raft counts votes by that one, so a change that only lost members have applied is of no help.
     pub(super) fn has_majority(&self, machines: &[usize], added: &[NodeId]) -> bool {
-        let intact =
-            || machines.iter().filter(|at| self.is_intact(**at)).map(|at| self.volumes[*at]);
+        // A forced member has left the cluster that still lists it.
+        let has_stayed = |at: usize| self.history_on(at).is_none() || self.holds_wanted(at);
+        let counts = |at: &&usize| self.is_intact(**at) && has_stayed(**at);
+        let intact = || machines.iter().filter(counts).map(|at| self.volumes[*at]);
         let are_most_of = |cluster: &Cluster| {
             let is_held = |id| added.contains(&id) || intact().any(|it| it.id() == Some(id));
             let held = cluster.voters().filter(|(id, _)| is_held(*id));
