@@ -1,5 +1,6 @@
 //! What members tell each other about themselves.
 
+use super::split::lists_removed;
 use super::{Peers, majority};
 use crate::members::{Cluster, Member};
 use crate::types::{Index, NodeId, Term};
@@ -206,9 +207,13 @@ impl Survey {
     /// a cluster with a leader, if there is any.
     #[must_use]
     pub fn best_informed(&self) -> Option<&Running> {
-        let own = self.own().running().map(|own| own.cluster.id);
+        // `--force-new-cluster` keeps the cluster's id, and the history that it has left may be the longer one.
+        let shares_history = |it: &Running, own: &Running| {
+            own.cluster.id == it.cluster.id && !(it.applied > own.applied && lists_removed(it, own))
+        };
         let members = self.running().map(|(_, running)| running);
-        let members = members.filter(|it| own.is_none_or(|own| own == it.cluster.id));
+        let members =
+            members.filter(|it| self.own().running().is_none_or(|own| shares_history(it, own)));
         members.max_by_key(|it| (it.is_led(), it.applied))
     }
 }

@@ -63,7 +63,7 @@ pub(super) fn forked_peer<'a>(
 }
 
 /// Whether a peer lists a member that this one has removed. It is then behind, or in another history.
-fn lists_removed(peer: &Running, own: &Running) -> bool {
+pub(super) fn lists_removed(peer: &Running, own: &Running) -> bool {
     peer.cluster.members.keys().any(|id| own.cluster.removed.contains(id))
 }
 
