@@ -21,22 +21,24 @@ impl Node {
         self.checkpoints.lineage()
     }
 
-    /// A leader that the alarm `CORRUPT` names sends nobody its state: the receiver would make a majority for it. Only a
-    /// leader can end that peer's wait, so it hands over to a voter that the alarm does not name.
+    /// A leader that the alarm `CORRUPT` names keeps its state to itself, since the receiver would make a majority for it,
+    /// and hands over to a sound voter. If no such voter can have a state to send, its own is the best that is left.
     pub(super) fn send_state(&mut self, to: NodeId, term: Term) {
-        let is_corrupt = |id| self.state.alarms().all().contains(&(id, AlarmKind::Corrupt));
-        if !is_corrupt(self.config.id) {
+        let (raft, alarms) = (&self.raft, self.state.alarms().all());
+        let is_corrupt = |id| alarms.contains(&(id, AlarmKind::Corrupt));
+        let is_source =
+            |id: &NodeId| raft.config().votes(*id) && !is_corrupt(*id) && !raft.needs_snapshot(*id);
+        let sources = || raft.config().ids().filter(is_source);
+        if !is_corrupt(self.config.id) || sources().next().is_none() {
             return self.copy_state(StateUse::Snapshot { to, term });
         }
         let can_lead = |id: &NodeId| {
-            self.raft.config().votes(*id)
-                && self.links.connected(self.now, *id)
-                && self.raft.matched(*id) >= Some(self.raft.commit())
+            self.links.connected(self.now, *id) && raft.matched(*id) >= Some(raft.commit())
         };
-        let heir = self.raft.config().ids().filter(|id| !is_corrupt(*id)).find(can_lead);
+        let heir = sources().find(can_lead);
         self.raft.snapshot_ended(to, false);
-        if let Some(heir) = heir {
-            self.raft.transfer_leader(self.now, heir);
+        if heir.is_some() {
+            self.raft.resign_for(heir);
         }
     }
 

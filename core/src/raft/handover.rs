@@ -82,13 +82,22 @@ impl Raft {
 
     /// Gives up the leadership at any rate: to the best voter, and if that fails to nobody.
     pub(crate) fn resign(&mut self) {
+        if self.leads() {
+            let voters =
+                self.config.ids().filter(|id| *id != self.options.id && self.config.votes(*id));
+            self.resign_for(
+                voters.max_by_key(|id| (self.rank_as_successor(*id), self.matched(*id))),
+            );
+        }
+    }
+
+    /// Resigns in favour of this voter. A transfer fails if that one has no room for the rest of the log.
+    pub(crate) fn resign_for(&mut self, heir: Option<NodeId>) {
         if !self.leads() || self.hands_over() {
             return;
         }
         let has_tried = self.monitor.handover.last_transfer.0 == self.term;
-        let voters =
-            self.config.ids().filter(|id| *id != self.options.id && self.config.votes(*id));
-        match voters.max_by_key(|id| (self.rank_as_successor(*id), self.matched(*id))) {
+        match heir {
             Some(heir) if !has_tried => self.attempt_transfer(heir),
             _ => self.become_follower(self.term, NodeId::NONE),
         }

@@ -65,11 +65,12 @@ impl Leader {
 }
 
 #[test]
-fn a_corrupt_leader_sends_no_state_and_lets_a_sound_voter_do_that() {
+fn a_corrupt_leader_lets_a_sound_voter_send_the_state_if_there_is_one() {
     for (corrupt, expected) in [
-        (&[CURRENT][..], Some(("snapshot", BEHIND))),
-        (&[ME], Some(("handover", CURRENT))),
-        (&[ME, CURRENT], None),
+        (&[CURRENT][..], ("snapshot", BEHIND)),
+        (&[ME], ("handover", CURRENT)),
+        // Without the third voter, the quorum that ends the alarms may be lost.
+        (&[ME, CURRENT], ("snapshot", BEHIND)),
     ] {
         let (config, now) =
             (Config { snapshot_count: 1, catch_up_entries: 1, ..config() }, Instant(0));
@@ -87,6 +88,6 @@ fn a_corrupt_leader_sends_no_state_and_lets_a_sound_voter_do_that() {
         leader.pass(3);
         leader.is_third_back = true;
         leader.pass(3);
-        assert_eq!(leader.sent, BTreeSet::from_iter(expected), "{corrupt:?}");
+        assert_eq!(leader.sent, BTreeSet::from([expected]), "{corrupt:?}");
     }
 }
