@@ -32,10 +32,8 @@ impl Node {
         if !is_corrupt(self.config.id) || sources().next().is_none() {
             return self.copy_state(StateUse::Snapshot { to, term });
         }
-        let can_lead = |id: &NodeId| {
-            self.links.connected(self.now, *id) && raft.matched(*id) >= Some(raft.commit())
-        };
-        let heir = sources().find(can_lead);
+        let caught_up = sources().filter(|id| raft.matched(*id) >= Some(raft.commit()));
+        let heir = self.links.longest_connected(caught_up);
         self.raft.snapshot_ended(to, false);
         if heir.is_some() {
             self.raft.resign_for(heir);

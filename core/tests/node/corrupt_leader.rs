@@ -76,7 +76,6 @@ fn a_corrupt_leader_lets_a_sound_voter_send_the_state_if_there_is_one() {
             (Config { snapshot_count: 1, catch_up_entries: 1, ..config() }, Instant(0));
         let node = Node::with_resources(config, boot(3), 7, now, Resources::default());
         let mut leader = Leader { node, now, is_third_back: false, sent: BTreeSet::new() };
-        leader.step(Input::LinkUp { peer: CURRENT, version: "3.7.0".into() });
         leader.pass(10);
         // The repetitions push what the third voter lacks out of the log.
         for (ticket, &member) in (1..=20).map(Ticket).zip(corrupt.iter().cycle()) {
@@ -86,6 +85,8 @@ fn a_corrupt_leader_lets_a_sound_voter_send_the_state_if_there_is_one() {
             leader.step(Input::Propose { proposal });
         }
         leader.pass(3);
+        // A link need not be as old as for a membership change: the third voter would wait for that.
+        leader.step(Input::LinkUp { peer: CURRENT, version: "3.7.0".into() });
         leader.is_third_back = true;
         leader.pass(3);
         assert_eq!(leader.sent, BTreeSet::from([expected]), "{corrupt:?}");
