@@ -22,13 +22,15 @@ impl Node {
     }
 
     /// A leader that the alarm `CORRUPT` names keeps its state to itself, since the receiver would make a majority for it,
-    /// and hands over to a sound voter. If no such voter can have a state to send, its own is the best that is left.
+    /// and hands over to a sound voter. If it reaches none that has a state, it sends its own, as etcd does: the quorum
+    /// that ends the alarm or replaces a member may need the receiver.
     pub(super) fn send_state(&mut self, to: NodeId, term: Term) {
         let (raft, alarms) = (&self.raft, self.state.alarms().all());
         let is_corrupt = |id| alarms.contains(&(id, AlarmKind::Corrupt));
-        let is_source =
-            |id: &NodeId| raft.config().votes(*id) && !is_corrupt(*id) && !raft.needs_snapshot(*id);
-        let sources = || raft.config().ids().filter(is_source);
+        let is_source = |id: &NodeId| {
+            self.links.may_be_up(self.now, *id) && !is_corrupt(*id) && !raft.needs_snapshot(*id)
+        };
+        let sources = || raft.config().voters.iter().copied().filter(is_source);
         if !is_corrupt(self.config.id) || sources().next().is_none() {
             return self.copy_state(StateUse::Snapshot { to, term });
         }

@@ -66,11 +66,13 @@ impl Leader {
 
 #[test]
 fn a_corrupt_leader_lets_a_sound_voter_send_the_state_if_there_is_one() {
-    for (corrupt, expected) in [
-        (&[CURRENT][..], ("snapshot", BEHIND)),
-        (&[ME], ("handover", CURRENT)),
+    // The members that the alarm names, whether the second voter still runs, and what the leader sends.
+    for (corrupt, is_second_up, expected) in [
+        (&[CURRENT][..], true, ("snapshot", BEHIND)),
+        (&[ME], true, ("handover", CURRENT)),
         // Without the third voter, the quorum that ends the alarms may be lost.
-        (&[ME, CURRENT], ("snapshot", BEHIND)),
+        (&[ME, CURRENT], true, ("snapshot", BEHIND)),
+        (&[ME], false, ("snapshot", BEHIND)),
     ] {
         let (config, now) =
             (Config { snapshot_count: 1, catch_up_entries: 1, ..config() }, Instant(0));
@@ -87,8 +89,11 @@ fn a_corrupt_leader_lets_a_sound_voter_send_the_state_if_there_is_one() {
         leader.pass(3);
         // A link need not be as old as for a membership change: the third voter would wait for that.
         leader.step(Input::LinkUp { peer: CURRENT, version: "3.7.0".into() });
+        if !is_second_up {
+            leader.step(Input::LinkDown { peer: CURRENT });
+        }
         leader.is_third_back = true;
         leader.pass(3);
-        assert_eq!(leader.sent, BTreeSet::from([expected]), "{corrupt:?}");
+        assert_eq!(leader.sent, BTreeSet::from([expected]), "{corrupt:?}, {is_second_up}");
     }
 }
