@@ -126,10 +126,6 @@ impl Node {
         }
         let Some(index) = self.checkpoints.finish(mark) else { return };
         self.outbox.note(Note::CheckpointFinished { index });
-        if self.raft.feeds_state() {
-            // A follower that receives a snapshot needs the log entries after it.
-            return self.checkpoint_if_due();
-        }
         self.raft.compact(index, self.config.catch_up_entries, self.raft.budget().catch_up());
         self.checkpoint_if_due();
     }

@@ -299,13 +299,12 @@ impl Raft {
                 );
                 self.flow.awaits_follower |= peer.pace.lag == Lag::Awaited;
                 needed_after = needed_after.into_iter().chain(matched).min();
-                if peer.is_restoring() {
-                    self.log.memory_max = budget.follow_up();
-                }
             }
         }
         // Without budgets no follower ignores appends, and so none needs them again.
         let needed_after = needed_after.filter(|_| budget.is_limited());
+        // A follower that takes a snapshot has matched nothing yet, and will need the entries after it.
+        let needed_after = if self.feeds_state() { Some(Index(0)) } else { needed_after };
         let most = if needed_after.is_some() { budget.follow_up() } else { budget.catch_up() };
         let needed_after = needed_after.into_iter().chain(self.monitor.relay.needed_after).min();
         self.log.needed = needed_after.map(|after| (after, most));
