@@ -38,6 +38,8 @@ pub(super) struct Flow {
     awaits_follower: bool,
     /// Whether this member waits for disk space that is being freed.
     awaits_room: bool,
+    /// The log up to here is not needed for a start, but was kept for a follower that took a snapshot.
+    deferred_compaction: Index,
     reviewed_at: Instant,
 }
 
@@ -50,6 +52,7 @@ crate::code::code!(struct Flow {
     is_full,
     awaits_follower,
     awaits_room,
+    deferred_compaction,
     reviewed_at,
 });
 
@@ -64,6 +67,7 @@ impl Flow {
             is_full: false,
             awaits_follower: false,
             awaits_room: false,
+            deferred_compaction: Index::default(),
             reviewed_at: Instant::default(),
         }
     }
@@ -275,6 +279,15 @@ impl Raft {
         self.flow.is_full && self.backlog() > self.flow.budget.follower_backlog() / 2
     }
 
+    /// Compacts the log up to this index, unless a follower takes a snapshot and needs the entries after that. They then
+    /// stay until all followers have them, or until the next compaction: a short silence must not cost another snapshot.
+    pub(super) fn compact_or_defer(&mut self, index: Index) {
+        match self.feeds_state() {
+            true => self.flow.deferred_compaction = index,
+            false => self.log.compact(index),
+        }
+    }
+
     /// Decides which entries stay in memory for followers, and whether large writes wait for one.
     pub(super) fn review_followers(&mut self) {
         let (now, budget) = (self.now, self.flow.budget);
@@ -299,12 +312,15 @@ impl Raft {
                 );
                 self.flow.awaits_follower |= peer.pace.lag == Lag::Awaited;
                 needed_after = needed_after.into_iter().chain(matched).min();
+                if peer.is_restoring() {
+                    self.log.memory_max = budget.follow_up();
+                }
             }
+            let matched = leader.peers.values().map(|peer| peer.matched);
+            self.log.compact(matched.fold(self.flow.deferred_compaction, Index::min));
         }
         // Without budgets no follower ignores appends, and so none needs them again.
         let needed_after = needed_after.filter(|_| budget.is_limited());
-        // A follower that takes a snapshot has matched nothing yet, and will need the entries after it.
-        let needed_after = if self.feeds_state() { Some(Index(0)) } else { needed_after };
         let most = if needed_after.is_some() { budget.follow_up() } else { budget.catch_up() };
         let needed_after = needed_after.into_iter().chain(self.monitor.relay.needed_after).min();
         self.log.needed = needed_after.map(|after| (after, most));

@@ -507,7 +507,7 @@ impl Raft {
     /// keeps up to `entries` entries before that index, with at most `bytes` bytes.
     pub fn compact(&mut self, index: Index, entries: u64, bytes: usize) {
         let index = index.min(self.log.applied);
-        self.log.compact(self.log.kept_from(index, entries, bytes).prev());
+        self.compact_or_defer(self.log.kept_from(index, entries, bytes).prev());
     }
 
     /// The number of entries in memory.
