@@ -21,25 +21,16 @@ impl Node {
         self.checkpoints.lineage()
     }
 
-    /// A leader that the alarm `CORRUPT` names keeps its state to itself, since the receiver would make a majority for it,
-    /// and hands over to a sound voter. If it reaches none that has a state, it sends its own, as etcd does: the quorum
-    /// that ends the alarm or replaces a member may need the receiver.
+    /// The receiver would make a majority for the state of a leader that the alarm `CORRUPT` names, so that leader first
+    /// offers its role to a sound voter. If none takes it, it sends its state, as etcd does: the quorum that ends the alarm
+    /// or replaces a member may need the receiver.
     pub(super) fn send_state(&mut self, to: NodeId, term: Term) {
-        let (raft, alarms) = (&self.raft, self.state.alarms().all());
-        let is_corrupt = |id| alarms.contains(&(id, AlarmKind::Corrupt));
-        let is_source = |id: &NodeId| {
-            self.links.may_be_up(self.now, *id) && !is_corrupt(*id) && !raft.needs_snapshot(*id)
-        };
-        let sources = || raft.config().voters.iter().copied().filter(is_source);
-        if !is_corrupt(self.config.id) || sources().next().is_none() {
-            return self.copy_state(StateUse::Snapshot { to, term });
+        let alarms = self.state.alarms().all();
+        let is_sound = |id| !alarms.contains(&(id, AlarmKind::Corrupt));
+        if !is_sound(self.config.id) && self.raft.offer_leadership(|id| id != to && is_sound(id)) {
+            return self.raft.snapshot_ended(to, false);
         }
-        let caught_up = sources().filter(|id| raft.matched(*id) >= Some(raft.commit()));
-        let heir = self.links.longest_connected(caught_up);
-        self.raft.snapshot_ended(to, false);
-        if heir.is_some() {
-            self.raft.resign_for(heir);
-        }
+        self.copy_state(StateUse::Snapshot { to, term });
     }
 
     /// A snapshot arrived. If raft accepts it, it is installed within this step: later inputs of the

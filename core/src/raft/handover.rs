@@ -5,6 +5,7 @@
 //! | its disk holds up writes | a voter would commit in a fraction of that time | transfer |
 //! | its replication has stalled, or is slow without load | the same | it steps down |
 //! | a voter has a higher priority | that voter has been fit for a stable time | transfer |
+//! | it is corrupt, and a peer needs a snapshot | the alarm names it, and not that voter | transfer |
 //!
 //! Among equally slow members an election would only add to the delay. A transfer that fails changes nothing, and
 //! is tried again later. A leader with sick links attempts none, since it would need those links. Nor does one
@@ -18,8 +19,8 @@ use crate::note::Note;
 use crate::types::{Instant, NodeId, Term};
 use core::time::Duration;
 
-/// The election timeouts for which a member remembers that a preferred one did not keep the leadership. Its wait
-/// doubles with each such transfer, up to this time.
+/// The election timeouts for which a member remembers that another one did not keep the leadership. Its wait for a
+/// preferred one doubles with each such transfer, up to this time.
 const FORGET_TIMEOUTS: u32 = 1000;
 
 #[derive(Debug, Default)]
@@ -28,6 +29,8 @@ pub(super) struct HandoverState {
     returns: u32,
     /// The term and the time of its last transfer for sickness.
     last_transfer: (Term, Instant),
+    /// Before this time it does not offer its role again.
+    next_offer: Instant,
     last_led: Instant,
     /// The fit voter of a higher priority, and since when it has been the best one.
     preferred: Option<(NodeId, Instant)>,
@@ -43,6 +46,7 @@ pub(super) struct HandoverState {
 crate::code::code!(struct HandoverState {
     returns,
     last_transfer,
+    next_offer,
     last_led,
     preferred,
     probation,
@@ -82,25 +86,33 @@ impl Raft {
 
     /// Gives up the leadership at any rate: to the best voter, and if that fails to nobody.
     pub(crate) fn resign(&mut self) {
-        if self.leads() {
-            let voters =
-                self.config.ids().filter(|id| *id != self.options.id && self.config.votes(*id));
-            self.resign_for(
-                voters.max_by_key(|id| (self.rank_as_successor(*id), self.matched(*id))),
-            );
-        }
-    }
-
-    /// Resigns in favour of this voter. A transfer fails if that one has no room for the rest of the log.
-    pub(crate) fn resign_for(&mut self, heir: Option<NodeId>) {
         if !self.leads() || self.hands_over() {
             return;
         }
         let has_tried = self.monitor.handover.last_transfer.0 == self.term;
-        match heir {
+        match self.best_voter(|_| true) {
             Some(heir) if !has_tried => self.attempt_transfer(heir),
             _ => self.become_follower(self.term, NodeId::NONE),
         }
+    }
+
+    /// Begins a transfer to the best voter that is `eligible`. It does so once in a long time, also across terms, since that
+    /// voter may be sick and hand the role back. Returns whether this member is giving up the role, or has done so.
+    pub(crate) fn offer_leadership(&mut self, eligible: impl Fn(NodeId) -> bool) -> bool {
+        let may_offer =
+            self.leads() && !self.hands_over() && self.now >= self.monitor.handover.next_offer;
+        if may_offer && let Some(heir) = self.best_voter(eligible) {
+            self.monitor.handover.next_offer =
+                self.now.after(self.options.election * FORGET_TIMEOUTS);
+            self.on_transfer(heir);
+        }
+        self.hands_over() || !self.leads()
+    }
+
+    fn best_voter(&self, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let voters = self.config.ids().filter(|id| self.config.votes(*id));
+        let others = voters.filter(|id| *id != self.options.id && eligible(*id));
+        others.max_by_key(|id| (self.rank_as_successor(*id), self.matched(*id)))
     }
 
     /// The leader of this term has stepped down. Its links are sick, so each member passes the news on.

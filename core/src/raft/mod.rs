@@ -677,14 +677,6 @@ impl Raft {
         }
     }
 
-    /// Whether this member leads, and knows that a peer lacks entries which its log no longer has.
-    pub(crate) fn needs_snapshot(&self, peer: NodeId) -> bool {
-        let RaftRole::Leader(leader) = &self.role else { return false };
-        let is_behind =
-            |it: &Progress| matches!(it.feed, Feed::Snapshot(_)) || it.next < self.log.first();
-        leader.peers.get(&peer).is_some_and(is_behind)
-    }
-
     /// Passes all numbers that affect later decisions to `feed`.
     pub fn digest(&self, feed: &mut impl FnMut(u64)) {
         let numbers = [
