@@ -3,9 +3,14 @@
 use super::Pilot;
 use super::report::Remarks;
 use super::survey::with_members;
-use keel_core::autopilot::{DesiredMembership, Health, MemberStage, Report, Running, Survey, Wait};
+use keel_core::autopilot::{
+    DesiredMembership, Health, MemberStage, Peers, Report, Running, Survey, Wait,
+};
 use keel_wire::messages::autopilot::{DetailedPage, MemberStatus, StatusPage};
 use std::collections::BTreeMap;
+
+const NEW_FLAGS: &str =
+    "waiting for the leader to see the members' new --autopilot-peers: that takes seconds";
 
 impl Pilot {
     /// Tells peers and operators what this member is doing, or waiting for; nothing if all is well.
@@ -52,6 +57,8 @@ impl Pilot {
             members.iter().find(|it| leader.map_or(it.role == "leader", |(url, _)| it.url == *url));
         let own = members.iter().find(|it| it.url == survey.me);
         let mut activities = own.into_iter().chain(leader).map(|it| it.activity.as_str());
+        // The leader tells what it has seen a round earlier, and a new one nothing yet.
+        let notice = if has_other_flags(survey, declared) { NEW_FLAGS } else { self.notice };
         StatusPage {
             url: survey.me.clone(),
             cluster: informed.map(|it| format!("{:x}", it.cluster.id)).unwrap_or_default(),
@@ -59,7 +66,7 @@ impl Pilot {
             voters: health.voters,
             healthy_voters: health.healthy_voters,
             failure_tolerance: health.failure_tolerance(),
-            activity: activities.find(|it| !it.is_empty()).unwrap_or(self.notice).into(),
+            activity: activities.find(|it| !it.is_empty()).unwrap_or(notice).into(),
             best_survivor: self.surveyor.signs.best_survivor(survey).cloned(),
             members,
         }
@@ -115,6 +122,13 @@ fn member_status(
     }
 }
 
+/// Whether the flags of a member ask for other peers than these.
+fn has_other_flags(survey: &Survey, desired: &Peers) -> bool {
+    let members = survey.best_informed().into_iter().flat_map(|it| it.cluster.members.values());
+    let mut reports = members.filter_map(|member| survey.at(member));
+    reports.any(|it| !it.declared.is_empty() && it.declared != *desired)
+}
+
 /// A member says what it waited for at its last survey. If there is a leader by now, nobody must be told to
 /// recover the cluster, or that a recovery is pending.
 fn is_current(survey: &Survey, url: &str, activity: &str) -> bool {
@@ -127,7 +141,30 @@ fn is_current(survey: &Survey, url: &str, activity: &str) -> bool {
 mod tests {
     use super::*;
     use keel_core::NodeId;
-    use keel_core::autopilot::Peers;
+    use keel_core::autopilot::successor;
+    use keel_core::members::Cluster;
+
+    #[test]
+    fn flags_that_are_not_in_force_do_not_pass_for_rest() {
+        let peers = |urls: &str| Peers::from_iter(urls.split_whitespace().map(String::from));
+        let members = successor(NodeId(1), "a").into_iter().chain(successor(NodeId(2), "b"));
+        let cluster = Cluster { members: members.collect(), ..Cluster::default() };
+        // The flags at the members a and b, and at the host c, which is none.
+        for (flags, differs) in [
+            (["a b", "a b", "c"], false),
+            (["a b", "", "c"], false),
+            (["a b", "a", "c"], true),
+            (["a c", "a c", "c"], true),
+        ] {
+            let reports = ["a", "b", "c"].into_iter().zip(flags).map(|(url, flags)| {
+                let running = Running { cluster: cluster.clone(), ..Running::default() };
+                let stage = MemberStage::Running(running);
+                (url.to_owned(), Report { declared: peers(flags), stage })
+            });
+            let survey = Survey { me: "a".into(), reports: reports.collect() };
+            assert_eq!(has_other_flags(&survey, &peers("a b")), differs, "{flags:?}");
+        }
+    }
 
     #[test]
     fn a_wait_that_a_leader_has_ended_is_not_shown() {
