@@ -80,7 +80,10 @@ fn a_write_that_is_refused_for_lack_of_space_has_not_happened() {
 #[test]
 fn retention_survives_restarts() {
     with_both(async |it| {
-        let mut server = it.start(&["--auto-compaction-retention=1h"]).await;
+        // A signal just after its start ends etcd without a commit, and its compactor looks at the revision before the
+        // log is applied. So each write has to be committed at once.
+        let flags = ["--auto-compaction-retention=1h", "--backend-batch-limit=1"];
+        let mut server = it.start(&flags).await;
         let old = put(server.endpoint(), "key", "old").await;
         server.stop();
         server.revive().await;
