@@ -184,11 +184,12 @@ impl Survey {
     /// or with its cluster by a recovery that has made a new one.
     #[must_use]
     pub fn knows_removed(&self, id: NodeId) -> Option<&String> {
+        self.running().find(|(_, it)| self.is_removed_at(it, id)).map(|(url, _)| url)
+    }
+
+    pub(super) fn is_removed_at(&self, peer: &Running, id: NodeId) -> bool {
         let cluster = self.own().running().map(|own| NodeId(own.cluster.id));
-        let knows = |it: &Running| {
-            [id].iter().chain(&cluster).any(|gone| it.cluster.removed.contains(gone))
-        };
-        self.running().find(|(_, it)| knows(it)).map(|(url, _)| url)
+        [id].iter().chain(&cluster).any(|gone| peer.cluster.removed.contains(gone))
     }
 
     /// The URL of the member of whose volume the one that has asked has a copy. One that runs does not yield to one that

@@ -52,10 +52,7 @@ impl<'a> Standing<'a> {
             return if counts { Standing::Contested(url) } else { Standing::Undisputed };
         }
         let Some(witness) = survey.knows_removed(own.id) else { return Standing::Undisputed };
-        let agrees = |it: &Running| {
-            [own.id, NodeId(own.cluster.id)].iter().any(|id| it.cluster.removed.contains(id))
-        };
-        let Some((url, leader)) = live_quorum(survey, agrees) else {
+        let Some((url, leader)) = live_quorum(survey, |it| survey.is_removed_at(it, own.id)) else {
             return Standing::Disputed(witness);
         };
         // A quorum of one voter is only one peer's claim. As for a bootstrap, all members that could contradict it
