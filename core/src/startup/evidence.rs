@@ -66,9 +66,7 @@ impl InitialFlags {
     /// Whether a member has the peer URLs that this one advertises, or has in `--initial-cluster`.
     #[must_use]
     pub fn is_me(&self, member: &Member) -> bool {
-        let listed = self.cluster.members.get(&self.me);
-        same_urls(&member.peer_urls, &self.advertised)
-            || listed.is_some_and(|me| same_urls(&member.peer_urls, &me.peer_urls))
+        [self.urls(true), self.urls(false)].iter().any(|urls| same_urls(&member.peer_urls, urls))
     }
 
     /// The peer URLs that this member advertises, or else has in `--initial-cluster`.

@@ -113,10 +113,11 @@ impl StartStage {
         let Some(text) = text else {
             return Some(if is_marked { StartStage::Repairing } else { StartStage::Settled });
         };
+        let node = |hex| u64::from_str_radix(hex, 16).ok().map(NodeId);
         Some(match text.split_whitespace().collect::<Vec<_>>()[..] {
             ["id", id, "served", served, "void-files", void, ref place @ ..] => {
                 StartStage::Vacant(Vacancy {
-                    id: NodeId(u64::from_str_radix(id, 16).ok()?),
+                    id: node(id)?,
                     has_served: served.parse().ok()?,
                     has_void_files: void.parse().ok()?,
                     place: match *place {
@@ -129,16 +130,14 @@ impl StartStage {
             // Version 0.5.0 leaves the former files in place until it has fetched a state.
             ["rejoin", cluster, "as", id, ref role @ ..] => StartStage::Vacant(Vacancy {
                 place: Some(decode_place(cluster, role)?),
-                ..Vacancy::after_member(NodeId(u64::from_str_radix(id, 16).ok()?))
+                ..Vacancy::after_member(node(id)?)
             }),
-            [by, "calls", "it", word @ ("evicted" | "replaced")] => StartStage::Fenced(Fence {
-                by: NodeId(u64::from_str_radix(by, 16).ok()?),
-                has_forked: word == "replaced",
-            }),
-            [by, "calls", "it", reason] => StartStage::Contradicted {
-                by: NodeId(u64::from_str_radix(by, 16).ok()?),
-                reason: QuarantineReason::named(reason)?,
-            },
+            [by, "calls", "it", word @ ("evicted" | "replaced")] => {
+                StartStage::Fenced(Fence { by: node(by)?, has_forked: word == "replaced" })
+            }
+            [by, "calls", "it", reason] => {
+                StartStage::Contradicted { by: node(by)?, reason: QuarantineReason::named(reason)? }
+            }
             ["recover", "at", "0", "s"] => StartStage::Yielded,
             ["recover", "at", at, "s"] => StartStage::Consent { at: at.parse().ok()?, copy: None },
             ["recover", "copy", copy, "at", at, "s"] => {
