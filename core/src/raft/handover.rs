@@ -59,6 +59,11 @@ impl HandoverState {
         self.probation > 0
     }
 
+    /// Whether it has offered its role lately. It could not do so again if its priority brought the role back.
+    pub(super) fn has_offered(&self, now: Instant) -> bool {
+        now < self.next_offer
+    }
+
     pub(super) fn heir_in(&self, term: Term) -> Option<NodeId> {
         self.heir.filter(|(_, ended)| *ended == term).map(|(heir, _)| heir)
     }

@@ -112,6 +112,7 @@ impl Raft {
             && self.monitor.last_write < self.options.election
             && self.relay().is_none()
             && !self.monitor.handover.was_slow_leader()
+            && !self.monitor.handover.has_offered(self.now)
             && self.config.is_majority(|id| self.has_sound_link(id));
         Candidacy { is_fit, priority: self.monitor.priority }
     }

@@ -2,12 +2,14 @@
 
 use crate::compact_at_quota::put;
 use crate::{ELECTION, boot, config};
+use keel_core::command::{AlarmAction, AlarmKind, Command};
 use keel_core::node::{Config, Node};
 use keel_core::raft::Message;
 use keel_core::{
     Input, Instant, Mark, MemberHealth, NodeId, Order, Output, Proposal, Resources, Ticket,
 };
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 const IDS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -40,13 +42,21 @@ impl Trio {
 
     /// The same with quotas, at which they compact.
     fn with_quotas(seed: u64, settings: [(u8, Duration); 3], quotas: [i64; 3]) -> Trio {
+        let configs = std::array::from_fn(|at| {
+            let (priority, election) = settings[at];
+            (priority, Config { election, quota_bytes: quotas[at], ..config() })
+        });
+        Trio::with_configs(seed, configs)
+    }
+
+    fn with_configs(seed: u64, configs: [(u8, Config); 3]) -> Trio {
         let now = Instant(0);
-        let node = |((id, (priority, election)), quota_bytes): ((NodeId, _), _)| {
+        let node = |(id, (priority, config)): (NodeId, _)| {
             let resources = Resources::default()
                 .monitored()
                 .with_leader_priority(priority)
                 .compacting_at_quota(true);
-            let config = Config { id, election, quota_bytes, ..config() };
+            let config = Config { id, ..config };
             let mut node = Node::with_resources(config, boot(3), seed * 3 + id.0, now, resources);
             for peer in IDS.into_iter().filter(|peer| *peer != id) {
                 node.step(now, Input::PeerTakesExtensions { peer, takes: true });
@@ -54,7 +64,7 @@ impl Trio {
             }
             (id, node)
         };
-        let nodes = IDS.into_iter().zip(settings).zip(quotas).map(node).collect();
+        let nodes = IDS.into_iter().zip(configs).map(node).collect();
         let mut trio =
             Trio { nodes, now, network: Vec::new(), loses: |_, _, _| false, hung_write: None };
         trio.run(ELECTION * 4);
@@ -110,6 +120,9 @@ impl Trio {
                 (Output::Persist { mark, .. }, Some(hung)) => *hung = mark,
                 (Output::Persist { mark, .. }, None) => {
                     node.step(self.now, Input::Persisted { mark })
+                }
+                (Output::Store { mark, .. }, _) => {
+                    node.step(self.now, Input::Stored { mark, chunks: Vec::new() })
                 }
                 (Output::Send { to, message }, _) => self.network.push((id, to, message)),
                 _ => {}
@@ -194,6 +207,27 @@ fn the_leadership_returns_to_a_preferred_member_unless_that_is_stopping() {
         assert_ne!(trio.leader(), FIRST);
         trio.run(ELECTION * 3);
         assert_eq!(trio.leader() == FIRST, returns);
+    }
+}
+
+#[test]
+fn the_leadership_does_not_return_to_a_preferred_member_that_has_left_it_for_being_corrupt() {
+    let short_log = || Config { snapshot_count: 1, catch_up_entries: 1, ..config() };
+    let mut trio = Trio::with_configs(0, [100, 50, 50].map(|priority| (priority, short_log())));
+    trio.loses = |_, to, _| to == THIRD;
+    trio.run(ELECTION * 2);
+    // The repetitions push what the third member lacks out of the log.
+    for ticket in (1..=20).map(Ticket) {
+        let (action, kind) = (AlarmAction::Activate, Some(AlarmKind::Corrupt));
+        let command = Arc::new(Command::Alarm { action, member: FIRST, kind });
+        let proposal = Proposal { bytes: Default::default(), ticket, command, by: None };
+        trio.step(FIRST, Input::Propose { proposal });
+        trio.run(ELECTION / 10);
+    }
+    trio.loses = |_, _, _| false;
+    for _ in 0..8 {
+        trio.run(ELECTION * 5);
+        assert_eq!(trio.leader(), SECOND);
     }
 }
 
