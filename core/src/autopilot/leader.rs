@@ -480,8 +480,13 @@ impl Decision<'_> {
             let moved = self.misplaced().cloned().map(Wait::Restart);
             return moved.or_else(|| self.declaration.pending(self.cluster.id, self.survey));
         };
+        // At a URL that neither the list nor its flags name, a member counts as silent, though the quorum may need it.
+        let mut serving =
+            self.survey.fellows(self.me).filter(|(_, it)| it.leader == self.me.leader);
+        let elsewhere = unwell.and_then(|(id, _)| serving.find(|(_, it)| it.id == *id));
         Some(match report.map(|report| &report.stage) {
             _ if self.stays_out(&url) => Wait::Removed(url),
+            None if let Some((url, _)) = elsewhere => Wait::Restart(url.clone()),
             None if self.seen.unreached.contains(&url) => Wait::Unreached(url),
             None if self.is_dropped(&url) => Wait::Departure(url),
             None => Wait::Silent([url].into()),

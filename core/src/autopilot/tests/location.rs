@@ -205,6 +205,18 @@ fn a_member_update_is_neither_undone_nor_a_reason_to_leave() {
 }
 
 #[test]
+fn a_member_that_serves_outside_the_list_and_the_flags_is_not_called_silent() {
+    for (places, me) in [("voter leader+moved", 2), ("leader voter+moved", 1)] {
+        let survey = after_move(places, me, 1);
+        let mut autopilot = Autopilot::new(Duration::from_secs(1));
+        autopilot.observe(Instant(0), &survey);
+        let only_first = DesiredMembership { peers: [url(1)].into(), ..Default::default() };
+        let step = autopilot.lead(Instant(0), &survey, Some(&only_first));
+        assert_eq!(step, Some(Step::Wait(Wait::Restart(url(2)))), "{places}");
+    }
+}
+
+#[test]
 fn one_hosts_flags_take_only_a_vacant_or_dead_place() {
     for (places, seconds, is_taken) in [
         ("leader voter silent voter", 0, true),

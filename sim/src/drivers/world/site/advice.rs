@@ -201,14 +201,15 @@ impl Site<'_> {
         })
     }
 
-    /// A machine that has the volume of a dead one takes its place in all flags. So does one that has the last volume.
+    /// A machine that has the volume of a dead one takes its place in all flags. So does one that has the last volume,
+    /// or a member's only one.
     fn declare_move(&mut self, at: usize) -> Option<()> {
         let (volumes, machines) = (&self.records.volumes, &self.layout.machines);
         let off = self.layout.select(|it| it.is_ours() && !it.is_on);
         let original = off.into_iter().find(|it| volumes[*it].id() == volumes[at].id());
         let from = original.map(|it| machines[it].host);
         let (to, peers) = (machines[at].host, self.wanted_peers());
-        let has_moved = original.is_some() || self.has_last_data(at);
+        let has_moved = original.is_some() || self.has_last_data(at) || self.records.is_intact(at);
         if !has_moved || peers.contains(to) || self.is_needless_copy(at) {
             return None;
         }
