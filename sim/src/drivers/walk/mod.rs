@@ -303,11 +303,7 @@ impl Walk {
         self.oracle.check_operations(history, &mut self.env)?;
         self.watchers.check(committed, history)?;
         equal::check(committed, &self.members.stores())?;
-        for at in self.members.final_members() {
-            let life =
-                self.members[at].running_process.as_ref().expect("all members run at the end");
-            bounds::check_log(&member_name(at), life.node.log_entries(), self.env.knobs())?;
-        }
+        self.check_log_lengths()?;
         if is_archived(&self.env) {
             let committed = self.members.newest_status(|it| it.commit);
             let restored = self.oracle.check_archive(&self.archive, committed)?;
@@ -320,6 +316,15 @@ impl Walk {
             self.oracle.committed_history().last_revision()
         );
         self.env.log_event(&line);
+        Ok(())
+    }
+
+    fn check_log_lengths(&self) -> Result<(), Violation> {
+        for at in self.members.final_members() {
+            let life =
+                self.members[at].running_process.as_ref().expect("all members run at the end");
+            bounds::check_log(&member_name(at), life.node.log_entries(), self.env.knobs())?;
+        }
         Ok(())
     }
 }

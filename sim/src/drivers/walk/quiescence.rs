@@ -45,10 +45,18 @@ impl Walk {
         let end = disarms_from
             .max(self.bus.last_arrival())
             .after(tick * 10 * ELECTIONS + lease_ttl + LEASES + self.env.scenario().own_delays());
+        let mut recovered_at = None;
         loop {
             let look = self.env.now().after(CHECK_INTERVAL.max(tick));
             self.run_until(look)?;
-            let Err(missing) = self.check_recovered() else { return Ok(()) };
+            let Err(missing) = self.check_recovered() else {
+                // Members keep their logs for a peer until it reports that it has caught up.
+                let waited = look.since(*recovered_at.get_or_insert(look));
+                if self.check_log_lengths().is_ok() || waited >= tick * 10 {
+                    return Ok(());
+                }
+                continue;
+            };
             self.oracle.check_alarm_ends(&self.members, &self.env)?;
             self.attend_to_alarms(self.env.now() >= disarms_from)?;
             if self.env.now() > end {
