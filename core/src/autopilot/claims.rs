@@ -130,9 +130,15 @@ impl Claims {
 
     /// The process that answered at a URL has closed the connection, as one does that ends. So its successor at another
     /// address need not wait for its silence. If it lives, its next call or answer renews its claim.
+    ///
+    /// A firewall closes connections too. So this frees no URL for a process that came while the holder was still heard.
     pub fn on_hang_up(&mut self, url: &str) {
+        let arrivals = self.heard.iter().filter(|it| it.claim.url == url).map(|it| it.first);
+        let arrivals = Vec::from_iter(arrivals);
         for heard in self.heard.iter_mut().filter(|it| it.has_answered && it.claim.url == url) {
-            heard.claim.stage = ClaimStage::Withdrawn;
+            if !arrivals.iter().any(|at| heard.first < *at && *at < heard.times[0]) {
+                heard.claim.stage = ClaimStage::Withdrawn;
+            }
         }
     }
 
