@@ -19,11 +19,11 @@ pub(crate) fn print_size_and_time_to_ready(engine: &Engine) {
     let programs = newest();
     let folder = engine.folder("etcds");
     std::fs::copy(&programs.etcd, folder.join("etcd")).expect("etcd can be copied");
-    // Stripped like keel's binary, with the same libraries, certificates and users.
+    // Stripped like keel's binary, with the same certificates and users. Its libraries depend on the C compiler.
     let file = format!(
         "FROM {BUILD_BASE} AS stripped\nCOPY etcd /etcd\nRUN strip /etcd && mkdir -m 0700 /data\n\
-         FROM scratch\n\
-         COPY --from={RUNTIME} /lib/ /lib/\nCOPY --from={RUNTIME} /lib64/ /lib64/\n\
+         RUN mkdir /libs && ldd /etcd | grep -o '/[^ ]*' | xargs -r cp -L --parents -t /libs\n\
+         FROM scratch\nCOPY --from=stripped /libs/ /\n\
          COPY --from={RUNTIME} /etc/ /etc/\nCOPY --from=stripped /etcd {ETCD}\n\
          COPY --from=stripped --chown=65532:65532 /data/ /etcd-data/\n\
          USER 65532:65532\nWORKDIR /etcd-data\n"
