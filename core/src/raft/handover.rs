@@ -105,7 +105,7 @@ impl Raft {
     /// voter may be sick and hand the role back. Returns whether this member is giving up the role, or has done so.
     pub(crate) fn offer_leadership(&mut self, eligible: impl Fn(NodeId) -> bool) -> bool {
         let may_offer =
-            self.leads() && !self.hands_over() && self.now >= self.monitor.handover.next_offer;
+            self.leads() && !self.hands_over() && !self.monitor.handover.has_offered(self.now);
         if may_offer && let Some(heir) = self.best_voter(eligible) {
             self.monitor.handover.next_offer =
                 self.now.after(self.options.election * FORGET_TIMEOUTS);
