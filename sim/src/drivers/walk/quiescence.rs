@@ -52,7 +52,8 @@ impl Walk {
             let Err(missing) = self.check_recovered() else {
                 // Members keep their logs for a peer until it reports that it has caught up.
                 let waited = look.since(*recovered_at.get_or_insert(look));
-                if self.check_log_lengths().is_ok() || waited >= tick * 10 {
+                if self.check_log_lengths().is_ok() || waited >= self.env.knobs().election_timeout()
+                {
                     return Ok(());
                 }
                 continue;
