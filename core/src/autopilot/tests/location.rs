@@ -206,13 +206,19 @@ fn a_member_update_is_neither_undone_nor_a_reason_to_leave() {
 
 #[test]
 fn a_member_that_serves_outside_the_list_and_the_flags_is_not_called_silent() {
-    for (places, me) in [("voter leader+moved", 2), ("leader voter+moved", 1)] {
-        let survey = after_move(places, me, 1);
+    // A copy that was forced into a cluster of its own leads itself, and must not be invited to the member's place.
+    for (places, me, second_follows, wait) in [
+        ("voter leader+moved", 2, 2, Wait::Restart(url(2))),
+        ("leader voter+moved", 1, 1, Wait::Restart(url(2))),
+        ("voter voter+moved leader", 3, 2, Wait::Departure(url(12))),
+    ] {
+        let mut survey = after_move(places, me, 1);
+        running_at(&mut survey, 2).leader = NodeId(second_follows);
         let mut autopilot = Autopilot::new(Duration::from_secs(1));
         autopilot.observe(Instant(0), &survey);
         let only_first = DesiredMembership { peers: [url(1)].into(), ..Default::default() };
         let step = autopilot.lead(Instant(0), &survey, Some(&only_first));
-        assert_eq!(step, Some(Step::Wait(Wait::Restart(url(2)))), "{places}");
+        assert_eq!(step, Some(Step::Wait(wait)), "{places}");
     }
 }
 
