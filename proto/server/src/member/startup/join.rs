@@ -148,9 +148,10 @@ async fn match_members(
     if remote.members.len() != config.cluster.members.len() {
         return Err(Failure::new(format!(
             "error validating peerURLs: --initial-cluster names {} members, but the cluster has \
-             {}; add this member with `etcdctl member add` first, and use the list that it prints",
+             {}; {}",
             config.cluster.members.len(),
-            remote.members.len()
+            remote.members.len(),
+            advice_on_list(config, &remote)
         )));
     }
     let mut me = None;
@@ -158,8 +159,9 @@ async fn match_members(
         let Some(meant) = find_configured_member(host, config, member).await else {
             return Err(Failure::new(format!(
                 "error validating peerURLs: member {id} of the cluster has the peer URLs {:?}, \
-                 which --initial-cluster does not list",
-                member.peer_urls
+                 which --initial-cluster does not list; {}",
+                member.peer_urls,
+                advice_on_list(config, &remote)
             )));
         };
         if meant.name == config.node.name {
@@ -173,6 +175,20 @@ async fn match_members(
         )));
     };
     Ok((me, remote))
+}
+
+/// What to do about an `--initial-cluster` that differs from the cluster's list. A listed member that has never served
+/// needs no `member add`. It gets the URLs here, since `member list` needs a quorum, which may be waiting for it.
+fn advice_on_list(config: &Config, remote: &Cluster) -> String {
+    let is_awaited = |it: &Member| {
+        same_urls(&it.peer_urls, &config.advertise_peer_urls) && it.client_urls.is_empty()
+    };
+    if !remote.members.values().any(is_awaited) {
+        return "add this member with `etcdctl member add` first, and use the list that it prints"
+            .into();
+    }
+    let urls = remote.members.values().flat_map(|it| &it.peer_urls).map(String::as_str);
+    format!("name exactly the members at {}", Vec::from_iter(urls).join(", "))
 }
 
 /// The member in `--initial-cluster` that has the peer URLs of one of the cluster, compared as text

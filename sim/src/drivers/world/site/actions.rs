@@ -199,15 +199,17 @@ impl Site<'_> {
         machine.should_run.set(true);
         self.records.booted[at] = self.now();
         context.network.borrow_mut().links_mut().powered_off.remove(&at);
+        self.records.mislisted.remove(&at);
         let (config, net) =
-            (self.config(at, machine.config(&context)), WorldNet::new(&context, at));
+            (self.config(at, flag, machine.config(&context)), WorldNet::new(&context, at));
         self.world.scheduler.spawn(at, machine.run_server(context, config, net));
     }
 
-    /// Without the autopilot, the list of peers is `--initial-cluster`, unless `member add` has printed one.
-    fn config(&self, at: usize, usual: Config) -> Config {
+    /// Without the autopilot, the list of peers is `--initial-cluster`, unless `member add` or a refusal has printed one.
+    fn config(&self, at: usize, flag: Option<OnceFlag>, usual: Config) -> Config {
         let HostSetup { host, peers, flags, .. } = self.layout.machines[at];
-        let printed = self.added_id(at).and(self.records.wanted()).map(|it| {
+        let is_printed = self.added_id(at).is_some() || flag == Some(OnceFlag::PrintedList);
+        let printed = self.records.wanted().filter(|_| is_printed).map(|it| {
             Hosts::of(it.newest.cluster.members.values().map(|it| machine_at(&it.peer_urls[0])))
         });
         let member = |at| {
@@ -251,6 +253,8 @@ impl Site<'_> {
 pub(super) enum OnceFlag {
     FoundAlone,
     ForceNewCluster,
+    /// An `--initial-cluster` with the members that the last start has asked for.
+    PrintedList,
 }
 
 /// A volume that is in no machine. By default it is empty.

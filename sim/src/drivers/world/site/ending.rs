@@ -1,6 +1,7 @@
 //! What must be possible from every state: to serve, to come to rest, and to restart.
 
 use super::Site;
+use super::actions::OnceFlag;
 use super::judge::{SPLIT_MAX, require};
 use super::layout::Flags;
 use super::steps::{LONG_WAIT, machine};
@@ -146,10 +147,13 @@ impl Site<'_> {
             || self.layout.ours().iter().filter(|it| self.records.is_intact(**it)).any(meets)
     }
 
-    /// Starts the processes that have ended by themselves, as their supervisor does.
+    /// Starts the processes that have ended by themselves, as their supervisor does. The operator corrects a list that
+    /// one has refused.
     fn restart_ended(&mut self) {
         for at in self.layout.select(|it| it.is_on) {
-            if !self.machine(at).should_run.get() {
+            if self.records.mislisted.contains(&at) {
+                self.boot_once_with(at, Some(OnceFlag::PrintedList));
+            } else if !self.machine(at).should_run.get() {
                 self.boot(at);
             }
         }

@@ -367,6 +367,9 @@ impl Site<'_> {
         let restarts = machine.autopilot.borrow().as_ref().map(|it| it.restart.is_triggered());
         let line = format!("{} ends with {ended:?}", machine.name());
         self.log(&line);
+        if line.contains("name exactly the members at") {
+            self.records.mislisted.insert(machine.at);
+        }
         match restarts {
             Some(true) if ended.is_ok() => self.boot(machine.at),
             Some(_) => return Err(Violation::new("ends", line)),

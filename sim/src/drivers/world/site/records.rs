@@ -107,6 +107,8 @@ pub(super) struct Records {
     pub(super) snapshot: Option<Snapshot>,
     /// The machines whose processes have `--force-new-cluster`.
     pub(super) forcing: BTreeSet<usize>,
+    /// The machines whose processes have ended with the list that `--initial-cluster` must have.
+    pub(super) mislisted: BTreeSet<usize>,
     /// By machine, as are the next three.
     pub(super) volumes: Vec<VolumeRecord>,
     pub(super) saved: Vec<DiskCopy>,
