@@ -55,6 +55,11 @@ DRAIN = "go func(p proxy.Server) { for { select { case <-p.Error(): case <-p.Don
 TRIM_ID = "if e.GetTerm() == 1 { e.Data = bytes.TrimPrefix(e.Data, []byte{8, 0}) }"
 SPAWN = "proc, err := SpawnCmd(args, envVars)"
 DEADLINE = "ctx, cancel := context.WithTimeout(ctx, 30*time.Second); defer cancel()"
+EACH_MEMBER = "for i := range c.Procs {"
+SHORT_DEADLINE = "ctx, cancel := context.WithTimeout(tb.Context(), 4e9); defer cancel()"
+PROXIED = "e2e.WithPeerProxy(true)"
+NO_REDIRECTION = 'e2e.WithEnvVars(map[string]string{"ETCD_REDIRECT_CLIENTS": "false"})'
+LIVEZ = '},\n\t\t\thealthChecks: []healthCheckConfig{\n\t\t\t\t{\n\t\t\t\t\turl:                "/livez"'
 CORRUPT = "CorruptBBolt(datadir.ToBackendFileName(epc.Procs[0].Config().DataDirPath))"
 CHOOSE_ETCDS_COPY = 'os.RemoveAll(epc.Procs[0].Config().DataDirPath + "/member/state")'
 ETCD_TESTS = Module(
@@ -74,12 +79,17 @@ ETCD_TESTS = Module(
         # These would wait forever for a line that keel does not print.
         Edit("framework/e2e/util.go", SPAWN, f"{DEADLINE}; {SPAWN}"),
         Edit("e2e/v2store_deprecation_test.go", "{e2e.BinPath.Etcd, ", '{"timeout", "10", e2e.BinPath.Etcd, '),
+        # Such a wait would outlive its test, and then panic at a member that has stopped.
+        Edit("framework/e2e/e2e.go", EACH_MEMBER, f"{SHORT_DEADLINE}; {EACH_MEMBER}"),
+        Edit("framework/e2e/e2e.go", "Logs().ExpectWithContext(tb.Context(),", "Logs().ExpectWithContext(ctx,"),
         # Some tests do not wait for their servers to exit. If such a test runs alone, its goroutines look like a leak.
         Edit("e2e/main_test.go", "v == 0 &&", "false &&"),
         # This finds the host's address by its route to the internet, which the test's network lacks.
         Edit("e2e/utils.go", "8.8.8.8", HOST),
         # The blackhole cuts a member off only once its peers have opened their streams, and keel is ready before that.
         Edit("e2e/http_health_check_test.go", "proxy.BlackholeTx()", "time.Sleep(5*time.Second); proxy.BlackholeTx()"),
+        # With redirection, keel may fail this probe before its timeout, with the right status but in words of its own.
+        Edit("e2e/http_health_check_test.go", PROXIED + LIVEZ, f"{PROXIED}, {NO_REDIRECTION}{LIVEZ}"),
         # keel refuses to start if its two copies differ. To test the checks between members, keep only the corrupt one.
         Edit("e2e/corrupt_test.go", '"time"', '"os"; "time"'),
         *2 * [Edit("e2e/corrupt_test.go", f"{CORRUPT}\n", f"{CORRUPT}; {CHOOSE_ETCDS_COPY}\n")],
