@@ -322,7 +322,12 @@ impl Site<'_> {
             let setup = self.layout.machines[*at];
             let is_wiped =
                 self.records.volumes[*at].member.is_none() && self.added_id(*at).is_none();
-            !setup.is_on || setup.flags == Flags::Plain && is_wiped
+            // Only with the autopilot does it give up the files of another cluster.
+            let is_astray =
+                self.records.history_on(*at).is_some() && !self.records.holds_wanted(*at);
+            !setup.is_on
+                || setup.flags == Flags::Plain && is_wiped
+                || !setup.has_autopilot() && is_astray
         };
         self.layout.ours().into_iter().filter(is_down).find(votes)
     }
