@@ -116,12 +116,14 @@ fn join(id: NodeId, survey: &Survey) -> Option<Admission> {
     Some(Admission::Join { from: url.clone(), source: source.id, cluster: source.cluster.id })
 }
 
-/// Whether no cluster will send anything to a member that has joined under this id, and still has an empty log.
+/// Whether nothing will be sent to a member that has joined a cluster under this id, and still has an empty log. Another
+/// cluster may have added that id too, but the member refuses its messages.
 #[doc(hidden)]
 #[must_use]
-pub fn is_abandoned(id: NodeId, survey: &Survey) -> bool {
+pub fn is_abandoned(cluster: u64, id: NodeId, survey: &Survey) -> bool {
+    let awaits_it = |list: &Cluster| list.id == cluster && list.members.contains_key(&id);
     survey.knows_removed(id).is_some()
-        || join(id, survey).is_none()
+        || !survey.running().any(|(_, it)| awaits_it(&it.cluster))
             && (silent_peers(survey).is_empty() || has_replacement(survey))
 }
 

@@ -168,6 +168,7 @@ impl DirContents {
 /// What intact files say about their member.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FoundMember {
+    pub cluster: u64,
     pub id: NodeId,
     /// Whether the cluster has raised the alarm `CORRUPT` for it.
     pub is_corrupt: bool,

@@ -187,6 +187,7 @@ impl StartDriver for &mut ScriptedDriver<'_> {
                 owner: Some(LogOwner { cluster: CLUSTER, id: ME, commit: Index(4) }),
             }),
             words => Ok(FoundMember {
+                cluster: CLUSTER,
                 id: ME,
                 is_corrupt: words == "corrupt",
                 is_removed: words == "removed",
@@ -440,7 +441,7 @@ fn the_autopilot_takes_an_id_that_an_operator_has_added_unless_it_may_have_run()
 }
 
 #[test]
-fn a_member_with_an_empty_log_keeps_its_id_while_a_cluster_may_want_it() {
+fn a_member_with_an_empty_log_keeps_its_id_while_its_cluster_may_want_it() {
     let begin = "autopilot | inspect(member), read(blank";
     check(&format!("
         {begin}), ask(empty silent empty), wait(m2 to answer), ask(empty runs silent), run
@@ -450,6 +451,7 @@ fn a_member_with_an_empty_log_keeps_its_id_while_a_cluster_may_want_it() {
         autopilot | inspect(contradicted member), read(blank), ask(empty led led), record, quarantine
         {begin}), ask(empty removed1 silent), record, quarantine
         {begin}), ask(empty led+without1 led+without1), record, quarantine
+        {begin}), ask(empty led+foreign led+foreign), record, quarantine
         "));
 }
 

@@ -114,7 +114,7 @@ impl<D: StartDriver> StartMachine<D> {
             _ if self.holds_copy() => Phase::Recovering,
             it if is_forced && it.is_removed => Phase::Refused(StartRefusal::Removed),
             it if is_forced && it.has_empty_log => Phase::Refused(StartRefusal::NothingToForce),
-            it if is_vetted && it.has_empty_log => self.resume_join(it.id).await?,
+            it if is_vetted && it.has_empty_log => self.resume_join(it).await?,
             it if is_vetted => self.vet(it).await?,
             it if it.is_corrupt && self.may_repair() => self.on_damage(CORRUPT.into()),
             _ => Phase::Running(voted_until),

@@ -57,9 +57,10 @@ impl<D: StartDriver> StartMachine<D> {
         Vetting { start: self, member, stage, witness: None, fence, rival: None }.run().await
     }
 
-    /// A member that has joined, and was sent nothing yet, may have voted. So it keeps its id while a cluster wants it.
+    /// A member that has joined, and was sent nothing yet, may have voted. So it keeps its id while its cluster wants it.
     /// It has then served, and allows no empty bootstrap: the members with the data may be undeclared, and only silent.
-    pub(super) async fn resume_join(&mut self, id: NodeId) -> StartResult<D, Phase> {
+    pub(super) async fn resume_join(&mut self, member: FoundMember) -> StartResult<D, Phase> {
+        let FoundMember { cluster, id, .. } = member;
         let empty = MemberStage::Empty { id, has_served: true, is_fetching: true };
         self.driver.announce(Some(empty)).await;
         loop {
@@ -67,7 +68,7 @@ impl<D: StartDriver> StartMachine<D> {
             // The directory may be a copy: of one at another URL, or of its own past.
             let is_taken = admission(id, &survey, false) == Admission::DrawId
                 || matches!(self.stage, StartStage::Contradicted { .. });
-            if self.requests.copy.is_some() || is_taken || is_abandoned(id, &survey) {
+            if self.requests.copy.is_some() || is_taken || is_abandoned(cluster, id, &survey) {
                 return Ok(self.retire(Some(QuarantineReason::Removed)));
             }
             let deferred = self.deference.judge(self.signs.twin(id), true);

@@ -127,14 +127,14 @@ impl Pilot {
     }
 
     async fn until_unwanted(&mut self, handle: &Handle) {
-        let id = handle.status().id;
+        let (cluster, id) = (handle.latest().cluster.id, handle.status().id);
         while self.exchange.requests.borrow().copy.is_none() {
             // The leader waits for a learner that fetches, however long that takes.
             let is_fetching = !handle.is_snapshot_refused();
             self.announce(MemberStage::Empty { id, has_served: true, is_fetching });
             let survey = self.survey(None).await;
             let signs = &self.surveyor.signs;
-            if is_abandoned(id, &survey) || signs.twin(id).is_some_and(|it| it.is_proven) {
+            if is_abandoned(cluster, id, &survey) || signs.twin(id).is_some_and(|it| it.is_proven) {
                 self.logger.warn("restarting: this member cannot join under its id", &[]);
                 return self.settings.restart.trigger();
             }

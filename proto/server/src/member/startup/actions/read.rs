@@ -87,9 +87,10 @@ impl ReadMember {
     }
 
     pub(super) fn summary(&self) -> FoundMember {
-        let (_, id) = self.owner;
+        let (cluster, id) = self.owner;
         let is_removed = self.boot.mentions_removal(id) && is_removed(&self.boot, id);
         FoundMember {
+            cluster,
             id,
             is_corrupt: self.boot.is_corrupt(id),
             is_removed,
