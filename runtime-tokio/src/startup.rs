@@ -27,6 +27,10 @@ const PEEK_BYTES: usize = 17 * 1024;
 /// The pause after a failed accept: a lack of file descriptors, for example, passes.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
+/// How long a client waits at a member that `--autopilot-peers` leaves out. That one may never serve, and a balancer may
+/// still send it clients just after its removal. gRPC would keep such a connection for 20 s.
+const UNDECLARED_PATIENCE: Duration = Duration::from_millis(500);
+
 /// Answers health pages and metrics for a member that starts. Dropping it closes the ports that the
 /// member has not taken.
 #[derive(Debug)]
@@ -98,9 +102,17 @@ async fn open(
         let server =
             startup.serve_pages(&host, config, (traffic, listen), most, logger, arrivals)?;
         let (is_secure, startup) = (listen.is_secure(), startup.clone());
-        ports.push((listener, Sorter { traffic, is_secure, most, startup, pages }, server));
+        let dismisses = traffic != Traffic::Metrics && is_undeclared(config);
+        let sorter = Sorter { traffic, is_secure, most, dismisses, startup, pages };
+        ports.push((listener, sorter, server));
     }
     Ok(ports)
+}
+
+/// Peers that DNS names are not known yet.
+fn is_undeclared(config: &Config) -> bool {
+    let declared = config.autopilot.as_ref().map(|it| &it.peers).filter(|it| !it.is_empty());
+    declared.is_some_and(|it| !config.advertise_peer_urls.iter().any(|url| it.contains(url)))
 }
 
 /// Has the ports until the member is ready, and ends with the last connection that it serves itself.
@@ -131,6 +143,8 @@ struct Sorter {
     is_secure: bool,
     /// The most connections that wait.
     most: usize,
+    /// Whether they wait only for [`UNDECLARED_PATIENCE`].
+    dismisses: bool,
     startup: Startup,
     /// Takes those that are served.
     pages: mpsc::Sender<(TcpStream, SocketAddr)>,
@@ -181,6 +195,7 @@ impl Sorter {
                 self.page_request(&socket).await.ok()?;
                 self.pages.reserve().await.ok()
             } => place?,
+            () = tokio::time::sleep(UNDECLARED_PATIENCE), if self.dismisses => return None,
         };
         place.send((socket.into_std().ok()?, peer));
         None

@@ -131,6 +131,19 @@ fn a_member_without_a_quorum_is_alive_and_scripts_see_when_it_reaches_a_peer() {
     });
 }
 
+/// A Kubernetes Service leads to a pod for some seconds after its member was removed and has started again.
+#[test]
+fn a_member_that_its_own_list_of_peers_leaves_out_keeps_no_client_waiting() {
+    on_each_runtime(async |mut launch| {
+        launch.extra.push(format!("--autopilot-peers=http://{}", free_addr()));
+        let server = waiting(launch, "is not in --autopilot-peers").await;
+        let preface = send(connect(server.endpoint()), "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+        let heard = preface.peek(&mut [0]).map_err(|error| error.kind());
+        assert!(matches!(heard, Ok(0) | Err(ErrorKind::ConnectionReset)), "{heard:?}");
+        assert!(http_get(server.endpoint(), "/livez").is_some_and(|page| page.ends_with("ok\n")));
+    });
+}
+
 #[test]
 fn the_configured_log_has_the_reason_of_each_end() {
     on_each_runtime(async |mut launch| {
