@@ -69,10 +69,10 @@ impl Pilot {
         self.surveyor.settings().rollback(self.last_survey.as_ref()?, cluster)
     }
 
-    /// A peer's list that has this member.
-    pub(in crate::member) fn list_with(&self, id: NodeId) -> Option<Cluster> {
+    /// A peer's list of this cluster that has this member.
+    pub(in crate::member) fn list_with(&self, (cluster, id): (u64, NodeId)) -> Option<Cluster> {
         let mut lists = self.last_survey.as_ref()?.running().map(|(_, it)| &it.cluster);
-        lists.find(|it| it.members.contains_key(&id)).cloned()
+        lists.find(|it| it.id == cluster && it.members.contains_key(&id)).cloned()
     }
 
     /// Asks the peers, who can reach this member since `opened`, and takes the operator's new requests.

@@ -349,7 +349,7 @@ impl StartDriver for Starter<'_> {
         // A member that has joined in an earlier start must dial its peers, which may still send to its old address.
         let pilot = self.pilot.filter(|_| member.boot.last_entry().1 == Index(0));
         let introduced = self.kept.introduced.map(|(_, cluster)| cluster);
-        let introduced = introduced.or_else(|| pilot?.list_with(member.owner.1));
+        let introduced = introduced.or_else(|| pilot?.list_with(member.owner));
         member.finish(self.config, introduced, voted_until, &*self.disk, self.logger)
     }
 
