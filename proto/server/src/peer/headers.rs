@@ -47,16 +47,16 @@ impl PeerIdentity {
     pub fn request_headers(&self, to: NodeId) -> HeaderMap {
         let mut headers = self.response_headers();
         let mut set = |name, text: String| {
-            // Ids are hexadecimal, and URLs were validated when they were parsed.
+            // Ids are hexadecimal.
             if let Ok(value) = HeaderValue::try_from(text) {
                 headers.insert(name, value);
             }
         };
         set(MIN_VERSION, MIN_CLUSTER_VERSION.to_owned());
         set(TO, to.to_string());
-        set(PEER_URLS, self.peer_urls.join(","));
         set(CHECKS_TERM, String::from("1"));
         set(TAKES_EXTENSIONS, String::from("2"));
+        write_peer_urls(&self.peer_urls, &mut headers);
         headers
     }
 
@@ -114,6 +114,13 @@ pub(crate) fn proves_removal<B>(response: &Response<B>, cluster_id: u64) -> bool
 #[must_use]
 pub fn sender_id(headers: &HeaderMap) -> Option<NodeId> {
     text(headers, FROM).and_then(id).map(NodeId)
+}
+
+/// States the sender's peer URLs, which were validated when they were parsed.
+pub(crate) fn write_peer_urls(urls: &[String], headers: &mut HeaderMap) {
+    if let Ok(value) = HeaderValue::try_from(urls.join(",")) {
+        headers.insert(PEER_URLS, value);
+    }
 }
 
 /// The sender's peer URLs, if it sends them.

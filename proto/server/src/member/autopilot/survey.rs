@@ -221,7 +221,7 @@ async fn ask_without_autopilot(
     asker: Option<&Running>,
     stated: Option<u64>,
 ) -> Option<Running> {
-    let Some(mut cluster) = ask_on(connection).await?.list.filter(|it| !it.members.is_empty())
+    let Some(mut cluster) = ask_on(connection, &[]).await?.list.filter(|it| !it.members.is_empty())
     else {
         // A member that has joined lists nobody until it is sent a state, and raft dials only those that answer.
         let list = &asker.filter(|it| Some(it.cluster.id) == stated)?.cluster;

@@ -5,6 +5,7 @@
 
 use crate::Handle;
 use crate::api::page_response;
+use crate::member::config::Config;
 use crate::member::service::BoxedService;
 use crate::peer::headers;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -38,8 +39,21 @@ pub(in crate::member) fn log_state(handle: &Handle) -> LogState {
     LogState::Running { term: status.term, commit: status.commit, was_led }
 }
 
-/// Adds it to the headers of a response.
-pub(in crate::member) fn write_log_state(log: LogState, headers: &mut HeaderMap) {
+/// The peer URLs by which the others' flags may name this member.
+pub(in crate::member) fn own_urls(config: &Config) -> Vec<String> {
+    let listed = config.cluster.members.get(&config.node.id).into_iter();
+    listed.flat_map(|it| &it.peer_urls).chain(&config.advertise_peer_urls).cloned().collect()
+}
+
+/// Adds a log's state to the headers of a response. A member without a log also says who it is.
+pub(in crate::member) fn write_log_state(
+    log: LogState,
+    own_urls: &[String],
+    headers: &mut HeaderMap,
+) {
+    if matches!(log, LogState::Empty | LogState::Repairing) {
+        headers::write_peer_urls(own_urls, headers);
+    }
     let text = match log {
         LogState::Empty => String::from("empty"),
         LogState::Repairing => String::from("repairing"),
@@ -65,32 +79,40 @@ fn read_log_state(headers: &HeaderMap) -> Option<LogState> {
 }
 
 /// The peer port of a member that does not run yet. etcd takes the status for no answer.
-pub(in crate::member) fn service(log: LogState) -> BoxedService {
-    BoxedService::new(move |_| async move {
+pub(in crate::member) fn service(log: LogState, config: &Config) -> BoxedService {
+    let own_urls = own_urls(config);
+    BoxedService::new(move |_| {
         let (status, text) = (StatusCode::SERVICE_UNAVAILABLE, "the member has no log yet\n");
         let mut response = page_response(status, "text/plain; charset=utf-8", text);
-        write_log_state(log, response.headers_mut());
-        response
+        write_log_state(log, &own_urls, response.headers_mut());
+        std::future::ready(response)
     })
 }
 
+/// A stale name may lead to another member, or to the asker. So a member without a log counts as silent if it has one of
+/// the peer URLs of the `others`: it would pass for the proof that the meant one has no log.
 pub(in crate::member) async fn ask_at<H: Host>(
     host: &H,
     url: &str,
+    others: &[String],
     timeout: Duration,
 ) -> Option<ListReport> {
-    let ask = async { ask_on(&mut Connection::open(host, url).await.ok()?).await };
+    let ask = async { ask_on(&mut Connection::open(host, url).await.ok()?, others).await };
     let report = host.time().within(timeout, ask).await.ok()?;
     // etcd and earlier releases send an empty list until they have a log. It would deny that the asker has served.
     report.filter(|it| it.list.as_ref().is_none_or(|list| !list.members.is_empty()))
 }
 
-pub(in crate::member) async fn ask_on(connection: &mut Connection) -> Option<ListReport> {
+pub(in crate::member) async fn ask_on(
+    connection: &mut Connection,
+    others: &[String],
+) -> Option<ListReport> {
     let request = connection.send(Method::GET, MEMBERS_PATH, HeaderMap::new(), Body::empty());
     let response = request.await.ok()?;
     let log = read_log_state(response.headers());
     if matches!(log, Some(LogState::Empty | LogState::Repairing)) {
-        return Some(ListReport { log, list: None });
+        let is_other = headers::peer_urls(response.headers()).iter().any(|it| others.contains(it));
+        return (!is_other).then_some(ListReport { log, list: None });
     }
     let id = headers::cluster(response.headers())?;
     let members = members::parse_list(&read_response_body(response, LIST_MAX).await.ok()?)?;
@@ -107,7 +129,7 @@ mod tests {
         let mut headers = HeaderMap::new();
         assert_eq!(read_log_state(&headers), None);
         for state in [LogState::Empty, LogState::Repairing, running] {
-            write_log_state(state, &mut headers);
+            write_log_state(state, &[], &mut headers);
             assert_eq!(read_log_state(&headers), Some(state));
         }
     }

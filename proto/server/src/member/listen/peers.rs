@@ -9,7 +9,7 @@ use super::remote_service::RemoteService;
 use super::shadow_port;
 use crate::member::autopilot::{Exchange, PeerHost};
 use crate::member::config::{Config, LISTEN_PEER, Limits, Listen};
-use crate::member::links::member_list::{MEMBERS_PATH, log_state, write_log_state};
+use crate::member::links::member_list::{MEMBERS_PATH, log_state, own_urls, write_log_state};
 use crate::member::links::{ReaderQueue, SharedRoutes, route_leader_calls};
 use crate::member::runtime::{ServerRuntime, Socket};
 use crate::member::service::BoxedService;
@@ -153,16 +153,18 @@ impl PeerServices {
         let date = Box::new(move || format_timestamp(time.unix()));
         let answers = peer::PeerServer::new(me.clone(), services, introduced, inputs, date)
             .reporting(version);
+        let own_urls = own_urls(config);
         let service = BoxedService::new(move |request| {
             if let Some(caller) = sender_id(request.headers()) {
                 missing_names.forget(caller);
             }
-            let log = (request.uri().path() == MEMBERS_PATH).then(|| log_state(&handle));
+            let log = (request.uri().path() == MEMBERS_PATH)
+                .then(|| (log_state(&handle), own_urls.clone()));
             let answers = answers.clone();
             async move {
                 let mut response = answers.answer(request).await;
-                if let Some(log) = log {
-                    write_log_state(log, response.headers_mut());
+                if let Some((log, own_urls)) = log {
+                    write_log_state(log, &own_urls, response.headers_mut());
                 }
                 response
             }

@@ -96,7 +96,7 @@ impl Corruption {
 
     /// Asks a peer; `None` if it does not answer, or belongs to another cluster.
     async fn ask_state(&self, id: NodeId, url: &str, services: &Services) -> Option<PeerState> {
-        let report = member_list::ask_at(&self.host, url, ANSWER_TIMEOUT).await?;
+        let report = member_list::ask_at(&self.host, url, &[], ANSWER_TIMEOUT).await?;
         let cluster = report.list.filter(|it| it.id == self.me.cluster)?;
         let revision = match report.log {
             Some(_) => self.ask_keel(id, url, services).await,

@@ -82,7 +82,8 @@ pub(in crate::member) async fn load(
             Poll::Pending if announced.get() != served => Poll::Ready(None),
             polled => polled.map(Some),
         });
-        let service = served.map(member_list::service).map(|service| match exchange.clone() {
+        let list = served.map(|log| member_list::service(log, config));
+        let service = list.map(|service| match exchange.clone() {
             Some(exchange) => exchange.before(service),
             None => service,
         });

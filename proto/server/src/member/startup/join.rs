@@ -32,7 +32,7 @@ async fn fetch_members(host: &AnyHost, config: &Config, patience: Duration) -> O
     let all = config.cluster.members.values().flat_map(|member| &member.peer_urls);
     let others: BTreeSet<_> = all.filter(|url| !config.advertise_peer_urls.contains(url)).collect();
     for url in others {
-        if let Some(list) = ask_at(host, url, patience).await.and_then(|report| report.list) {
+        if let Some(list) = ask_at(host, url, &[], patience).await.and_then(|report| report.list) {
             return Some(list);
         }
     }
@@ -74,8 +74,13 @@ pub(super) async fn ask_all(host: &AnyHost, config: &Config, is_repair: bool) ->
 
 /// Asks a member at each of its peer URLs until it responds.
 async fn ask(host: &AnyHost, config: &Config, member: &Member) -> Option<ListReport> {
+    // A URL that the flags lack may be another spelling of one that they have.
+    let named = || config.cluster.members.values().map(|it| &it.peer_urls);
+    let is_named = named().any(|urls| same_urls(urls, &member.peer_urls));
+    let others = named().filter(|urls| is_named && !same_urls(urls, &member.peer_urls));
+    let others = Vec::from_iter(others.flatten().cloned());
     for url in &member.peer_urls {
-        if let Some(report) = ask_at(host, url, patience(config)).await {
+        if let Some(report) = ask_at(host, url, &others, patience(config)).await {
             return Some(report);
         }
     }
