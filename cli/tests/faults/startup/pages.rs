@@ -145,6 +145,18 @@ fn a_member_that_its_own_list_of_peers_leaves_out_keeps_no_client_waiting() {
 }
 
 #[test]
+fn a_declared_member_keeps_its_clients_while_it_waits_for_its_peers() {
+    on_each_runtime(async |mut launch| {
+        let peers = format!("--autopilot-peers=http://{},http://{}", launch.peer, free_addr());
+        launch.extra.push(peers);
+        let server = waiting(launch, "to answer").await;
+        let preface = send(connect(server.endpoint()), "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+        // Twice as long as a member that is not declared would keep it.
+        assert!((0..10).all(|_| is_silent(&preface)), "the client would have to back off");
+    });
+}
+
+#[test]
 fn the_configured_log_has_the_reason_of_each_end() {
     on_each_runtime(async |mut launch| {
         let (data, log) = (launch.data_dir(), launch.dir.join("etcd.log"));
