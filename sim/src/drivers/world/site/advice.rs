@@ -322,7 +322,7 @@ impl Site<'_> {
             let setup = self.layout.machines[*at];
             let is_wiped =
                 self.records.volumes[*at].member.is_none() && self.added_id(*at).is_none();
-            // Only with the autopilot does it give up the files of another cluster.
+            // With the autopilot, a status asks to empty such a host instead.
             let is_astray =
                 self.records.history_on(*at).is_some() && !self.records.holds_wanted(*at);
             !setup.is_on
