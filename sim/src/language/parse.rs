@@ -221,10 +221,13 @@ impl Scenario {
             [first, ..] if first.starts_with('-') => {
                 return Err(String::from("a line of flags begins with `flags`"));
             }
-            ref words if action(words).is_ok() => {
-                return Err(format!("an action needs a time: write `at 3s {}`", words.join(" ")));
+            // The knob is tried first, because refusing an action takes a search for similar words.
+            [name, ref values @ ..] => {
+                let advice =
+                    |_| format!("an action needs a time: write `at 3s {}`", words.join(" "));
+                let knob = self.add_knob(name, values);
+                return knob.map(Statement::Knob).map_err(|why| action(&words).map_or(why, advice));
             }
-            [name, ref values @ ..] => return self.add_knob(name, values).map(Statement::Knob),
         }
         Ok(Statement::Other)
     }
