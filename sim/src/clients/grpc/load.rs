@@ -85,7 +85,9 @@ impl<T: Testbed> LoadClient<T> {
         let client = Rc::new(self);
         let (testbed, knobs) = (&client.testbed, client.testbed.knobs());
         let schedule = Random::stream(knobs.seed, &format!("schedule {}", client.number));
+        testbed.monitor().borrow_mut().begin_schedule();
         call_on_schedule(testbed, schedule, |due| Rc::clone(&client).call(due)).await;
+        testbed.monitor().borrow_mut().end_schedule();
         while client.successes.get() < QUIET_SUCCESSES {
             let pause = interval(knobs, &mut client.model.borrow_mut().random);
             sleep(pause).await;

@@ -184,6 +184,15 @@ impl Monitor {
         self.faults.clear();
     }
 
+    /// A client has calls to make. They are open from now on, since a busy machine may begin one after the run's end.
+    pub(crate) fn begin_schedule(&mut self) {
+        self.open_calls += 1;
+    }
+
+    pub(crate) fn end_schedule(&mut self) {
+        self.open_calls -= 1;
+    }
+
     pub(crate) fn begin_call(&mut self, kind: CallKind, due: Instant) -> OpenCall {
         if due >= self.end() {
             return OpenCall(None);

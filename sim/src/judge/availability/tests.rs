@@ -123,6 +123,15 @@ fn figures_leave_out_the_first_election_and_are_checked() {
 }
 
 #[test]
+fn the_faults_wait_for_a_call_that_is_due_and_has_not_begun() {
+    let mut monitor = monitor("", |_, _| true);
+    monitor.begin_schedule();
+    assert!(monitor.has_open_calls());
+    monitor.end_schedule();
+    assert!(!monitor.has_open_calls());
+}
+
+#[test]
 fn a_call_counts_from_when_it_is_due_and_only_a_write_that_needs_room_ends_a_gap() {
     let at = |second| Instant(0).after(Duration::from_secs(second));
     let (key, lease) = (String::from("k"), keel_core::LeaseId::NONE);
