@@ -100,6 +100,11 @@ impl<'a> PeerLists<'a> {
         self.all().any(|it| it.id == place.cluster)
     }
 
+    /// Whether a peer lists only one voter in the cluster of this place.
+    pub(super) fn know_sole_voter(&self, place: Place) -> bool {
+        self.all().any(|it| it.id == place.cluster && it.voters().count() == 1)
+    }
+
     fn entries(&self, id: NodeId) -> impl Iterator<Item = &'a Member> {
         self.all().filter_map(move |it| it.members.get(&id))
     }
@@ -111,17 +116,19 @@ impl<'a> PeerLists<'a> {
             || self.with(id).is_none() && listed.any(|it| share_request_ids(id, *it))
     }
 
-    /// The id that an operator has added at a URL, if no peer has seen it run. Of a majority of the other voters, one
-    /// has each entry that was committed with its help, and so its introduction.
-    pub(super) fn added_at(&self, url: &String) -> Option<NodeId> {
-        let added_in = |list: &'a Cluster| {
-            let (id, _) = list.listed_at(url)?;
-            self.entries(id).all(|it| awaits_first_start(id, it)).then_some((id, list))
+    /// The ids that an operator has added at a URL, and that no peer has seen run. Of a majority of the other voters, one
+    /// has each entry that was committed with its help, and so its introduction. After `--force-new-cluster`, old members
+    /// may list another id than the forced one does.
+    pub(super) fn added_at(&self, url: &String) -> impl Iterator<Item = NodeId> {
+        let has_witnesses = |id, list| {
+            let (others, answers) = self.other_voters(list, Some(id));
+            answers >= majority(others)
         };
-        let (id, list) = self.all().find_map(added_in)?;
-        let (others, answers) = self.other_voters(list, Some(id));
-        let is_unused = self.lists.iter().all(|(peer, _)| *peer != id);
-        (is_unused && answers >= majority(others)).then_some(id)
+        self.all().filter_map(|list| list.listed_at(url)).map(|(id, _)| id).filter(move |id| {
+            self.entries(*id).all(|it| awaits_first_start(*id, it))
+                && self.lists.iter().all(|(peer, _)| peer != id)
+                && self.with(*id).is_some_and(|list| has_witnesses(*id, list))
+        })
     }
 
     /// The place of the member that has this id in a list.

@@ -93,8 +93,9 @@ fn reports(answers: &str) -> Vec<AskedPeer> {
     members.zip(peers.split(' ').chain(own).map(report)).collect()
 }
 
-/// The reports of three members, this one's first.
+/// The reports of three or more members, this one's first.
 pub(super) fn survey(members: &str) -> Survey {
+    let size = members.split(' ').count().max(3) as u64;
     let reports = members.split(' ').zip(1..).filter_map(|(words, nth)| {
         let (id, leader) = (NodeId(nth), if has(words, "led") { NodeId(2) } else { NodeId::NONE });
         let stage = match words {
@@ -106,7 +107,7 @@ pub(super) fn survey(members: &str) -> Survey {
             _ => MemberStage::Running(Running {
                 id,
                 leader,
-                cluster: cluster(words, 3),
+                cluster: cluster(words, size),
                 last: (Term(2), Index(4)),
                 applied: Index(if has(words, "ahead") { 5 } else { 0 }),
                 ..Running::default()
@@ -412,6 +413,8 @@ fn a_lost_member_has_its_id_replaced_in_its_role_also_after_a_kill() {
         autopilot | {plain}(empty etcd+without1 etcd+without1), wait
         autopilot | {resumes}(empty etcd+without1 etcd+without1), propose(AddVoter), ask(empty etcd+drawn1 etcd), join
         autopilot | {resumes}(empty led+without1 led+without1), wait
+        autopilot | {resumes}(empty etcd+without1 silent), wait(start the other members)
+        autopilot | {resumes}(empty etcd+without1+without3 silent), wait(member add)
         "));
 }
 
@@ -432,6 +435,8 @@ fn the_autopilot_takes_an_id_that_an_operator_has_added_unless_it_may_have_run()
         autopilot | {begin}, {added}, {takes}, {added}, join, record, install, settle, read(blank), run
         autopilot | {begin}, ask(empty led+added1+learner1 led+without1), {takes}
         autopilot | {begin}, ask(empty successor1+served1 added1+without2), {takes}
+        autopilot | {begin}, ask(empty added1+without4 silent etcd+added1+successor1+without2+without3),
+                    record(id: NodeId(50)
         autopilot | {begin}, ask(empty led+added1 silent), wait
         autopilot | {begin}, ask(empty led+added1 led+served1), wait
         autopilot | {begin}, ask(empty led+founding1 led+founding1), wait

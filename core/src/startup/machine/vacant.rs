@@ -120,8 +120,7 @@ impl<'a, D: StartDriver> Vacant<'a, D> {
         let contest = start.signs.twin(self.vacancy.id).or(rival);
         let deferred = start.deference.judge(contest, self.vacancy.has_served);
         start.claim();
-        let added =
-            lists.added_at(&survey.me).filter(|it| !is_listed && !start.former.contains(it));
+        let added = lists.added_at(&survey.me).find(|it| !is_listed && !start.former.contains(it));
         Ok(match (deferred, added) {
             (Some(reason), _) if admission != Admission::DrawId => Move::Wait(reason),
             (_, Some(added)) if admission != Admission::DrawId => Move::TakeId(added),
@@ -171,7 +170,13 @@ impl<'a, D: StartDriver> Vacant<'a, D> {
             (Admission::Wait(Wait::Admission), Some(place))
                 if must_replace_itself(survey) && lists.know(place) =>
             {
-                self.ask_for(place, lists)
+                match self.ask_for(place, lists) {
+                    // A forced cluster's sole voter is no quorum of two, so the operator has to add the member.
+                    Move::Wait(_) if lists.know_sole_voter(place) => {
+                        Move::Wait(Wait::Admission.to_string())
+                    }
+                    next => next,
+                }
             }
             (Admission::Wait(wait), _) => Move::Wait(wait.to_string()),
             // Members that are not declared here may have the data, and are only known once they have called.
