@@ -1,26 +1,27 @@
 //! etcd's fence. `--force-new-cluster` keeps the cluster's id, and removes the other members without their votes. If they
 //! return, they are a quorum of their own, and only the survivor's word that they were removed stops them.
 //!
-//! So a member neither votes nor serves once a voter in its list keeps calling it removed, even while a leader counts
-//! on it. That voter must answer at its listed URL, under its id and the cluster's: a clone or a reused address must not
-//! stop a cluster. Silence takes nothing back. One word stops a member, but [proves](Standing) nothing about its files.
+//! So a member neither votes nor serves once a peer in its list keeps calling it removed, even while a leader counts
+//! on it. That peer must answer at its listed URL, under its id and the cluster's: a clone or a reused address must not
+//! stop a cluster. It may be listed as a learner, which keel can force and etcd cannot. Silence takes nothing back. One
+//! word stops a member, but [proves](Standing) nothing about its files.
 
 use super::{Report, Running, Standing, Survey, Wait};
 use crate::types::NodeId;
 use alloc::string::String;
 
-/// A voter's word that a member was removed.
+/// A peer's word that a member was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Fence {
-    /// The voter.
+    /// The peer.
     pub by: NodeId,
-    /// Whether the member had a leader although that voter had dropped a quorum of its list. Its files may then have
+    /// Whether the member had a leader although that peer had dropped a quorum of its list. Its files may then have
     /// writes that nobody has given up, so they stay in place until the operator chooses.
     pub has_forked: bool,
 }
 
-/// Follows what the voters say about a member, from one survey to the next.
+/// Follows what the peers say about a member, from one survey to the next.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FenceWatch {
     /// That of the last survey.
@@ -42,7 +43,7 @@ impl FenceWatch {
             let now = Fence::raised_by(last.by, survey)?;
             Some(Fence { has_forked: last.has_forked || now.has_forked, ..now })
         });
-        self.heard = own.cluster.voters().find_map(|(id, _)| Fence::raised_by(id, survey));
+        self.heard = own.cluster.members.keys().find_map(|id| Fence::raised_by(*id, survey));
         self.upheld = self.upheld.filter(|it| !it.is_lifted(survey, own)).or(repeated);
     }
 
@@ -60,22 +61,22 @@ impl FenceWatch {
 
 impl Fence {
     fn raised_by(by: NodeId, survey: &Survey) -> Option<Fence> {
-        let (own, voter) = (survey.own().running()?, listed_voter(survey, by)?);
+        let (own, peer) = (survey.own().running()?, listed_peer(survey, by)?);
         // A member that has a leader misses few changes, and each of those removes one voter.
         let has_dropped_quorum =
-            own.cluster.is_quorum(|id| !voter.cluster.members.contains_key(&id));
+            own.cluster.is_quorum(|id| !peer.cluster.members.contains_key(&id));
         let fence = Fence { by, has_forked: has_dropped_quorum && own.is_led() };
-        voter.cluster.removed.contains(&own.id).then_some(fence)
+        peer.cluster.removed.contains(&own.id).then_some(fence)
     }
 
-    /// Whether the voter lists the member again. A record also outlasts a time without the autopilot, in which the
-    /// operator may have dropped that voter.
+    /// Whether the peer lists the member again. A record also outlasts a time without the autopilot, in which the
+    /// operator may have dropped that peer.
     fn is_lifted(self, survey: &Survey, own: &Running) -> bool {
         let lists_member = |it: &Running| it.cluster.members.contains_key(&own.id);
-        self.url(survey).is_none() || listed_voter(survey, self.by).is_some_and(lists_member)
+        self.url(survey).is_none() || listed_peer(survey, self.by).is_some_and(lists_member)
     }
 
-    /// Where the member that has made the survey lists the voter.
+    /// Where the member that has made the survey lists the peer.
     #[must_use]
     pub fn url(self, survey: &Survey) -> Option<&String> {
         survey.own().running()?.cluster.members.get(&self.by)?.peer_urls.first()
@@ -99,16 +100,16 @@ impl Fence {
         let is_taken = occupant.is_some_and(|it| it.cluster.id != own.cluster.id);
         match survey.knows_removed(own.id) {
             Some(it) if !self.has_forked && survey.reports[it].has_autopilot() => Wait::Proof(url),
-            None if !is_taken && listed_voter(survey, self.by).is_none() => Wait::Fenced(url),
+            None if !is_taken && listed_peer(survey, self.by).is_none() => Wait::Fenced(url),
             _ => Wait::Foreign(url),
         }
     }
 }
 
-/// Another voter in the list of the member that has made the survey, if it answers where that list has it.
-fn listed_voter(survey: &Survey, id: NodeId) -> Option<&Running> {
+/// Another peer in the list of the member that has made the survey, if it answers where that list has it.
+fn listed_peer(survey: &Survey, id: NodeId) -> Option<&Running> {
     let own = survey.own().running().filter(|own| own.id != id)?;
-    let (_, listed) = own.cluster.voters().find(|(voter, _)| *voter == id)?;
+    let listed = own.cluster.members.get(&id)?;
     let mut answers = survey.fellows(own).filter(|(url, _)| listed.peer_urls.contains(url));
     answers.find(|(_, it)| it.id == id).map(|(_, it)| it)
 }

@@ -67,7 +67,7 @@ pub enum Wait {
     Departure(String),
     /// This member lacks the autopilot, so the step is left to the operator.
     Adoption(String, Box<Step>),
-    /// This voter has called the member removed, and no longer answers.
+    /// This peer has called the member removed, and no longer answers.
     Fenced(String),
     /// An operator has removed the voter that ran here, and may be about to switch its host off.
     Removed(String),
@@ -239,7 +239,7 @@ impl fmt::Display for Wait {
                 f,
                 "{url}, which has said that this member was removed: start it; only if its data is lost or unwanted, \
                  let all survivors run with the autopilot, and run `etcdctl autopilot recover`, at another survivor if \
-                 there is one"
+                 there is one; if they already serve, move this one's files away and start it"
             ),
             Wait::Removed(url) => write!(
                 f,

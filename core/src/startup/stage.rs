@@ -17,7 +17,7 @@ pub enum StartStage {
     Yielded,
     /// The same, unless this member upholds the message that has contradicted their log.
     Contradicted { by: NodeId, reason: QuarantineReason },
-    /// The same, but their member must not run until this voter lists it again.
+    /// The same, but their member must not run until this peer lists it again.
     Fenced(Fence),
     /// None: a quarantine has left its mark, and no text. Only earlier releases begin one without a record.
     Repairing,

@@ -31,7 +31,7 @@ fn heard(places: &str) -> Survey {
 }
 
 #[test]
-fn a_listed_voter_fences_a_member_by_repeating_its_word_until_it_retracts() {
+fn a_listed_peer_fences_a_member_by_repeating_its_word_until_it_retracts() {
     let [fenced, forked] =
         [false, true].map(|has_forked| Some(Fence { by: NodeId(3), has_forked }));
     for (surveys, expected) in [
@@ -39,14 +39,14 @@ fn a_listed_voter_fences_a_member_by_repeating_its_word_until_it_retracts() {
         ("voter leader voter+forced, voter leader voter+forced", forked),
         ("leader voter voter+forced=0, leader voter voter+forced=0", forked),
         ("learner leader voter+forced voter, learner leader voter+forced voter", forked),
+        ("voter leader learner+forced, voter leader learner+forced", forked),
         ("voter leader voter+forced, voter gone voter+forced", forked),
         ("voter voter voter+forced, voter voter voter+forced", fenced),
         ("voter leader voter+evicts, voter leader voter+evicts", fenced),
         ("voter leader voter+forced, voter leader gone, voter leader voter+forced", None),
         ("voter voter+evicts voter, voter voter voter+evicts", None),
-        // None of these is a voter that calls it removed.
+        // None of these is a listed peer that calls it removed.
         ("voter leader voter+lags=0, voter leader voter+lags=0", None),
-        ("voter leader learner+forced, voter leader learner+forced", None),
         ("voter leader forced, voter leader forced", None),
         ("voter leader voter+forced+moved, voter leader voter+forced+moved", None),
         ("voter leader voter+forced+other, voter leader voter+forced+other", None),

@@ -171,7 +171,7 @@ impl<D: StartDriver> Vetting<'_, D> {
         if matches!(self.stage, StartStage::Settled | StartStage::Fenced(_)) {
             self.stage = self.fence.upheld().map_or(self.stage, StartStage::Fenced);
         }
-        // If the voter is lost, a recovery is the way out. Peers refuse one while they count this member for a quorum.
+        // If the peer is lost, a recovery is the way out. Peers refuse one while they count this member for a quorum.
         match fence.wait(survey, witness) {
             wait @ Wait::Fenced(_) => Verdict::Withdraw(wait.to_string()),
             wait => Verdict::Wait(wait.to_string()),

@@ -129,8 +129,8 @@ impl Pilot {
             | Standing::Copied(peer) => (None, Some(peer)),
         };
         let twin = self.surveyor.signs.twin(status.id).filter(|it| it.is_proven).map(|it| &it.url);
-        let voter = fence.and_then(|it| it.url(&survey));
-        let Some(peer) = rival.or(witness).or(twin).or(voter) else { return Some(survey) };
+        let fenced_by = fence.and_then(|it| it.url(&survey));
+        let Some(peer) = rival.or(witness).or(twin).or(fenced_by) else { return Some(survey) };
         // A restart ends the wait of a member that has yielded, so that must not hide a fence.
         let yielded = (rival.is_some() && keeps_files).then_some(StartStage::Yielded);
         self.exchange.verdict.set(match standing {

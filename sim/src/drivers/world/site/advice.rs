@@ -29,6 +29,7 @@ enum Remedy {
     Recover,
     OptIn,
     EmptyNamed,
+    EmptyFenced,
     Restart,
     RestartTwin,
     RestartCopy,
@@ -36,7 +37,7 @@ enum Remedy {
 }
 
 /// The words for each, in the order in which they are tried.
-const REMEDIES: [(Remedy, &[&str]); 19] = [
+const REMEDIES: [(Remedy, &[&str]); 20] = [
     (Remedy::StopTwin, &["stop the unwanted machine"]),
     (
         Remedy::EmptyCopy,
@@ -64,6 +65,7 @@ const REMEDIES: [(Remedy, &[&str]); 19] = [
     (Remedy::Recover, &["autopilot recover`", "recover --lost"]),
     (Remedy::OptIn, &["--autopilot-found-alone"]),
     (Remedy::EmptyNamed, &["without its data directory"]),
+    (Remedy::EmptyFenced, &["move this one's files away"]),
     (Remedy::Restart, &["restart this", "restart the members that are left"]),
     (Remedy::RestartTwin, &["restart the second"]),
     (Remedy::RestartCopy, &["restart it to use these files"]),
@@ -147,6 +149,7 @@ impl Site<'_> {
                 details.page.activity.contains(&site.url_of(it))
                     && site.records.volumes[it].member.is_none()
             }),
+            Remedy::EmptyFenced => self.leader().and_then(|_| self.empty(|_, it| it == at)),
             Remedy::Restart => (waits
                 && self.now().since(self.records.booted[at]) > self.election() * 20)
                 .then(|| self.boot(at)),
