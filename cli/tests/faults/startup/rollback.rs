@@ -8,7 +8,7 @@ use keel_testing::server::Server;
 use keel_testing::tool::etcdutl;
 use keel_testing::wait::{TIMEOUT, until};
 use keel_testing::{block_on, runtimes};
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::fs::statvfs;
 use std::fs;
 use std::path::Path;
 
@@ -79,11 +79,11 @@ fn a_stop_without_room_for_a_second_database_replaces_the_first() {
         server.stop();
         server.revive().await;
         let revision = put(server.endpoint(), "key", "value").await;
-        let other = fs::File::create(data.join("other")).expect("the file can be created");
         let about = statvfs(&data).expect("the disk is mounted");
-        // The disk budget reserves up to 50 MiB of this.
-        let excess = about.f_bavail * about.f_frsize - (80 << 20);
-        fallocate(other, FallocateFlags::empty(), 0, excess).expect("it fits");
+        let used = (about.f_blocks - about.f_bavail) * about.f_frsize;
+        // The disk budget reserves up to 50 MiB of this. It shrinks at once: during a slow fill, the member would
+        // begin a log file that is sized for more room, and less would be left.
+        disk.resize(Some(used + (80 << 20))).expect("a mounted volume can be resized");
         server.stop();
         assert_copy_has(&server, &data, &format!("\"revision\":{revision},"));
     });
