@@ -7,9 +7,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Code that nobody writes or reads.
-const GENERATED: &str = "cli/tests/api/frozen";
-
 /// A source file, with its test code separate.
 struct Source {
     /// Relative to the workspace's root, with `/`.
@@ -29,7 +26,6 @@ fn sources() -> Vec<Source> {
     for room in ["core", "proto", "runtime-tokio", "runtime-glommio", "sim", "cli"] {
         walk(&root().join(room), "rs", &mut found);
     }
-    found.retain(|path| !path.starts_with(root().join(GENERATED)));
     found.sort();
     assert!(found.len() > 20, "the walk must find the house");
     found.into_iter().map(read).collect()
@@ -172,7 +168,7 @@ fn a_file_belongs_to_one_program() {
     refuse(&complaints);
 }
 
-/// What is public is promised, and a glob makes items public without anybody deciding so.
+/// A glob makes items public without anybody deciding so.
 #[test]
 fn a_re_export_names_its_items() {
     let mut complaints = Vec::new();

@@ -6,8 +6,8 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The commit of the last release, 0.5.0.
-pub const LAST_RELEASE: &str = "2d497166cd5b370c812c037ce40e0c31bbdc99a1";
+/// The commit of the last release, 0.6.0.
+pub const LAST_RELEASE: &str = "194aa5413038df1e620b1b802a12c89a61fa3278";
 
 /// Large dependencies that `cargo install` cannot take from the build of the tests, in which crates below them have more
 /// features. No test waits for their code.
@@ -76,9 +76,7 @@ fn profile_flags(folder: &str) -> Vec<String> {
     let unoptimised = names
         .filter(|name| name.starts_with("keel-") || COMPILED_AGAIN.contains(name))
         .map(|name| format!("--config=profile.{profile}.package.{name}.opt-level=0"));
-    // Version 0.5.0 has more units in this profile, and would compile all dependencies again.
-    let units = String::from("--config=profile.ci.codegen-units=1");
-    unoptimised.chain([units, format!("--profile={profile}")]).collect()
+    unoptimised.chain([format!("--profile={profile}")]).collect()
 }
 
 /// Saves minutes: cargo takes from these what has the version, features and flags that it needs.

@@ -15,7 +15,7 @@ const SHORT_LOG: [&str; 2] = ["--snapshot-count=20", "--snapshot-catchup-entries
 /// It runs before the other tests, so that none of them shares the cores with the compiler.
 #[test]
 fn the_last_release_is_installed() {
-    assert_contains(&Tool::new(released_server()).ok("--version"), "0.5.0");
+    assert_contains(&Tool::new(released_server()).ok("--version"), "0.6.0");
 }
 
 #[test]
@@ -82,7 +82,6 @@ fn a_cluster_with_the_autopilot_and_an_archive_is_upgraded_and_goes_back() {
     });
 }
 
-/// Until it is sent a state, that release answers with an empty list of members.
 #[test]
 fn a_sole_voter_with_the_autopilot_sends_its_state_to_an_added_member_of_the_last_release() {
     block_on(async {
