@@ -147,6 +147,7 @@ fn the_archive_of_a_released_version_is_restored_whole() {
         ("56a971e3", "1739195543, 189, "),
         ("dafef186", "3682279025, 203, "),
         ("2d497166", "338403059, 203, "),
+        ("194aa541", "4140529748, 203, "),
     ] {
         with_dir(async |dir| {
             unpack(&format!("archive-{commit}.tar.gz"), dir);

@@ -17,7 +17,7 @@ const AUTOPILOT: &[&str] = &[
 ];
 
 /// The directories, named by the commit that wrote them, and the flags that their members need.
-const RELEASED: [(&str, &[&str]); 14] = [
+const RELEASED: [(&str, &[&str]); 17] = [
     ("5aaa49b", &[]),
     ("9bed8332", &[]),
     ("1740ecb3", &[]),
@@ -35,6 +35,9 @@ const RELEASED: [(&str, &[&str]); 14] = [
     ("2d497166", &[]),
     ("2d497166-way-back", &[]),
     ("2d497166-autopilot", AUTOPILOT),
+    ("194aa541", &[]),
+    ("194aa541-way-back", &[]),
+    ("194aa541-autopilot", AUTOPILOT),
 ];
 
 /// A command, and a function that removes what was not recorded from its output.
