@@ -13,6 +13,7 @@ use hyper_timeout::TimeoutConnector;
 use hyper_util::client::legacy::{self, Client};
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use jiff::fmt::friendly::SpanParser;
 use keel_host::net;
 use keel_host::tls::{Connector, Stream, go_error_text};
 use object_store::client::{
@@ -100,7 +101,8 @@ impl StoreConnector {
         key: ClientConfigKey,
     ) -> object_store::Result<Option<Duration>> {
         let value = options.get_config_value(&key);
-        let parsed = value.map(|value| humantime::parse_duration(&value)).transpose();
+        let parsed =
+            value.map(|value| SpanParser::new().parse_unsigned_duration(value)).transpose();
         parsed.map_err(|_| self.invalid(&key, "is not a duration such as 30s"))
     }
 
