@@ -208,7 +208,7 @@ impl pb::MaintenanceService for ServiceContext {
 
 impl ServiceContext {
     /// The whole current state.
-    pub(crate) async fn export(&self) -> Result<Arc<Checkpoint>, Status> {
+    async fn export(&self) -> Result<Arc<Checkpoint>, Status> {
         match self.handle.admin(Order::Export).await.map_err(refusal::status)? {
             Reply::Export(state) => Ok(state),
             other => unreachable!("an export is not answered with {other:?}"),

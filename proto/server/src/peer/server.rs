@@ -96,7 +96,6 @@ pub(crate) fn classify<B>(request: &Request<B>) -> RequestClass {
         "/raft" | ONE_TERM_PATH | super::snapshot::PATH => RequestClass::Raft,
         leases::PATH | leases::RENEWAL_PATH | leases::LOOKUP_PATH => RequestClass::Call,
         path if path.starts_with(STREAM_PREFIX) => RequestClass::Raft,
-        path if path.starts_with(super::snapshot::STATE_PREFIX) => RequestClass::Raft,
         _ => RequestClass::Page,
     }
 }
@@ -128,15 +127,6 @@ impl PeerServerState {
             super::snapshot::PATH => {
                 method(&request, Method::POST)?;
                 self.receive_snapshot(request).await
-            }
-            path if path == super::snapshot::repair_path() => {
-                method(&request, Method::POST)?;
-                self.state_for_repair(request.headers()).await
-            }
-            path if path == super::snapshot::copy_path() => {
-                method(&request, Method::POST)?;
-                self.admit_member(request.headers())?;
-                self.applied_state().await
             }
             "/raft/probing" => {
                 let now = (self.date)();

@@ -8,7 +8,7 @@ use http_body::{Body as HttpBody, Frame, SizeHint};
 use keel_core::mvcc::KvView;
 use keel_core::node::Restored;
 use keel_core::raft::{Body, Message};
-use keel_core::state::{Checkpoint, StateEncoder, TRANSFER_VERSION};
+use keel_core::state::{Checkpoint, StateEncoder};
 use keel_core::{Index, NodeId, Term};
 use keel_host::yield_now;
 use keel_wire::files::bbolt::{Contents, Export, survey};
@@ -26,18 +26,6 @@ use tonic::Status;
 
 /// The path to which a snapshot is posted.
 pub const PATH: &str = "/raft/snapshot";
-/// How the paths begin at which a member of version 0.5.0 or earlier asks for a state.
-pub(super) const STATE_PREFIX: &str = "/keel/state/";
-
-/// The path at which a member that repairs itself asks for a state, in the format that it names.
-pub(super) fn repair_path() -> String {
-    format!("{STATE_PREFIX}{TRANSFER_VERSION}")
-}
-
-/// The path at which a member that has never run asks for any committed state.
-pub(super) fn copy_path() -> String {
-    format!("{}/applied", repair_path())
-}
 
 /// The largest announcing message, in bytes.
 const MESSAGE_MAX: u64 = 64 * 1024 * 1024;
@@ -105,15 +93,10 @@ impl SnapshotBody {
         message: &Message,
         state: &Checkpoint,
     ) -> SnapshotBody {
-        SnapshotBody { head: Some(head(me, to, message, state)), ..SnapshotBody::bare(state) }
-    }
-
-    /// The same without a message of raft.
-    pub(crate) fn bare(state: &Checkpoint) -> SnapshotBody {
         let pieces =
             NativePieces { slices: StateEncoder::new(state).flatten(), rest: Bytes::new() };
         let content = Content::Native(Box::new(pieces));
-        SnapshotBody { head: None, content, unrested: 0 }
+        SnapshotBody { head: Some(head(me, to, message, state)), content, unrested: 0 }
     }
 }
 

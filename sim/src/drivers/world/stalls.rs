@@ -1,20 +1,15 @@
-//! Clients and peers that ask for a stream, and stop reading it.
+//! Clients that ask for a stream, and stop reading it.
 
 use super::net::WorldNet;
 use crate::clients::grpc::Connection;
-use crate::machine::member::{CLUSTER, id, name};
 use crate::machine::random::Random;
 use bytes::Bytes;
 use http::Request;
 use http_body_util::{BodyExt, Full};
-use keel_core::state::TRANSFER_VERSION;
-use keel_runtime_tokio::net::Net;
-use keel_server::peer::headers::PeerIdentity;
 use keel_wire::messages::pb::{etcdserverpb as pb, v3electionpb, v3lockpb};
 use pb::watch_request::RequestUnion;
 use prost::Message;
 use std::future::pending;
-use tokio::io::AsyncWriteExt;
 use tonic::body::Body;
 use tonic::codegen::Service;
 
@@ -40,12 +35,10 @@ pub(super) enum StreamKind {
     Observation,
     /// It waits for the keys before its own.
     Lock,
-    /// The state for a member that joins or repairs itself.
-    PeerState,
 }
 
 impl StreamKind {
-    pub(super) const ALL: [StreamKind; 11] = [
+    pub(super) const ALL: [StreamKind; 10] = [
         StreamKind::Snapshot,
         StreamKind::List,
         StreamKind::ListInMessages,
@@ -56,11 +49,10 @@ impl StreamKind {
         StreamKind::KeepAlive,
         StreamKind::Observation,
         StreamKind::Lock,
-        StreamKind::PeerState,
     ];
 
-    /// Its method and its framed requests, unless it is a peer's.
-    fn call(self, compacted: i64) -> Option<(&'static str, Vec<u8>)> {
+    /// Its method and its framed requests.
+    fn call(self, compacted: i64) -> (&'static str, Vec<u8>) {
         let all = Bytes::from_static(&[0]);
         let list = pb::RangeRequest { key: all.clone(), range_end: all.clone(), ..<_>::default() };
         let watch = |start_revision, prev_kv| {
@@ -75,7 +67,7 @@ impl StreamKind {
             let request_union = Some(RequestUnion::CreateRequest(create));
             ("etcdserverpb.Watch/Watch", framed(&pb::WatchRequest { request_union }))
         };
-        Some(match self {
+        match self {
             StreamKind::Snapshot => {
                 ("etcdserverpb.Maintenance/Snapshot", framed(&pb::SnapshotRequest {}))
             }
@@ -102,8 +94,7 @@ impl StreamKind {
                 let request = v3lockpb::LockRequest { name: QUEUE.into(), lease: 0 };
                 ("v3lockpb.Lock/Lock", framed(&request))
             }
-            StreamKind::PeerState => return None,
-        })
+        }
     }
 }
 
@@ -120,9 +111,7 @@ pub(super) async fn stall(
     compacted: i64,
     mut random: Random,
 ) -> Option<()> {
-    let Some((method, requests)) = kind.call(compacted) else {
-        return stall_as_peer(net, member).await;
-    };
+    let (method, requests) = kind.call(compacted);
     let mut connection = Connection::with_small_window(net, member).await.ok()?;
     let request =
         Request::post(format!("http://keel/{method}")).header("content-type", "application/grpc");
@@ -132,19 +121,5 @@ pub(super) async fn stall(
         response.frame().await?.ok()?;
     }
     net.context.log_event(&format!("a client of {method} hangs"));
-    pending().await
-}
-
-/// Asks for the state in the member's own name, which is listed in a cluster of any size.
-async fn stall_as_peer(net: &WorldNet, member: usize) -> Option<()> {
-    let me = PeerIdentity { cluster: CLUSTER, member: id(member), peer_urls: [].into() };
-    let mut request = format!("POST /keel/state/{TRANSFER_VERSION}/applied HTTP/1.1\r\n");
-    for (name, value) in &me.request_headers(id(member)) {
-        request += &format!("{name}: {}\r\n", value.to_str().expect("it is ASCII"));
-    }
-    request += "host: keel\r\n\r\n";
-    let mut wire = net.connect(&format!("{}:2380", name(member))).await.ok()?;
-    wire.write_all(request.as_bytes()).await.ok()?;
-    net.context.log_event("a peer hangs in its download of the state");
     pending().await
 }

@@ -1,17 +1,13 @@
-//! Requests about the cluster: promotions, downgrades, hashes, and the state for a repair.
+//! Requests about the cluster: promotions, downgrades and hashes.
 
 use super::PeerServerState;
 use super::bodies::{JSON, RequestError, TEXT, collect};
 use crate::api::{CallerIdentity, page_response};
 use crate::peer::corruption::{self, HASH_REQUEST_MAX, HashResponse};
 use crate::peer::headers;
-use crate::peer::snapshot::{KeptSnapshot, SnapshotBody};
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::Body as HttpBody;
-use keel_core::command::AlarmKind;
 use keel_core::{NodeId, Refusal};
-use keel_wire::messages::convert::request;
-use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::{members, refusal};
 use tonic::Status;
 use tonic::body::Body;
@@ -57,39 +53,6 @@ impl PeerServerState {
         page_response(StatusCode::INTERNAL_SERVER_ERROR, JSON, body)
     }
 
-    /// The state after a new entry that a majority has committed, for a member that has lost its own.
-    pub(super) async fn state_for_repair(
-        &self,
-        headers: &HeaderMap,
-    ) -> Result<Response<Body>, RequestError> {
-        self.admit_member(headers)?;
-        // A request for alarms goes through the log and changes nothing.
-        let (alarm, by) =
-            (pb::AlarmRequest::default(), CallerIdentity::forwarded(&HeaderMap::new()));
-        let command = request::alarm(&alarm);
-        let operation = pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() };
-        self.shared.propose_and_wait(&by, command, operation).await.map_err(unavailable)?;
-        self.applied_state().await
-    }
-
-    pub(super) fn admit_member(&self, headers: &HeaderMap) -> Result<(), RequestError> {
-        self.me.admit(headers)?;
-        match headers::sender_id(headers).is_some_and(|id| self.is_member(id)) {
-            true => Ok(()),
-            false => Err(RequestError::new(StatusCode::FORBIDDEN, "the sender is no member")),
-        }
-    }
-
-    /// The state that this member has applied.
-    pub(super) async fn applied_state(&self) -> Result<Response<Body>, RequestError> {
-        let state = self.shared.export().await.map_err(unavailable)?;
-        if state.alarms.contains(&(self.me.member, AlarmKind::Corrupt)) {
-            return Err(unavailable(Status::data_loss("the cluster found its state corrupt")));
-        }
-        let body = SnapshotBody::bare(&state);
-        Ok(Response::new(Body::new(KeptSnapshot::new(body, state, &self.shared.admission))))
-    }
-
     /// Whether the cluster is being downgraded.
     pub(super) async fn downgrade_enabled(&self) -> Result<Response<Body>, RequestError> {
         match self.shared.handle.read().await {
@@ -126,8 +89,4 @@ impl PeerServerState {
         let current_revision = self.shared.handle.latest().kv.revision();
         Ok(page_response(StatusCode::OK, JSON, HashResponse { current_revision, hash }.json()))
     }
-}
-
-fn unavailable(why: Status) -> RequestError {
-    RequestError::new(StatusCode::SERVICE_UNAVAILABLE, why.message())
 }
