@@ -5,6 +5,7 @@ use crate::api::RedirectMode;
 use crate::api::shadow::Shadow;
 use keel_core::limits::LEADER_PRIORITY_DEFAULT;
 use std::ops::{Deref, DerefMut};
+use std::time::Duration;
 
 /// All settings of a member. It dereferences to those that [`Config`] has.
 #[derive(Clone, Debug)]
@@ -22,6 +23,8 @@ pub struct MemberConfig {
     pub compacts_at_quota: bool,
     /// Whether writes are acknowledged before they are durable (`--unsafe-no-fsync`).
     pub skips_syncs: bool,
+    /// How long a peer's stream may be silent (`--raft-read-timeout`). As in etcd, less than 5 s counts as 5 s.
+    pub peer_read_timeout: Duration,
     /// Whether the peer port is known to admit those who are only clients.
     pub has_open_peer_port: bool,
     /// The link to the trial, if the member starts as a shadow (`--shadow-of`).
@@ -42,6 +45,7 @@ impl MemberConfig {
             disconnects_clients: false,
             compacts_at_quota: false,
             skips_syncs: false,
+            peer_read_timeout: Duration::from_secs(5),
             has_open_peer_port: false,
             shadow: None,
             owns_process: false,

@@ -56,7 +56,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// How long a peer's connection may be silent, as in etcd.
+/// How long a peer's connection may be silent, as in etcd. The operator can allow a stream more.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval of keep-alives while there are no messages.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(5000 / 3);
@@ -87,6 +87,8 @@ pub struct PeerLinks<H> {
     logger: Logger,
     /// The timeout for connecting.
     dial_timeout: Duration,
+    /// How long a peer's stream may be silent.
+    read_timeout: Duration,
     /// Members that are reached before the log names them.
     initial_peers: BTreeMap<NodeId, Vec<String>>,
     links: BTreeMap<NodeId, PeerLink>,
@@ -126,6 +128,7 @@ impl<H: Host> PeerLinks<H> {
             metrics,
             logger: Logger::silent(),
             dial_timeout: patience,
+            read_timeout: SILENCE_TIMEOUT,
             initial_peers: introduced,
             links,
             unknown_peers: strangers,
@@ -140,6 +143,13 @@ impl<H: Host> PeerLinks<H> {
     #[must_use]
     pub(super) fn with_logger(self, logger: Logger) -> PeerLinks<H> {
         PeerLinks { logger, ..self }
+    }
+
+    /// The same links, which bear a longer silence. etcd sends three keep-alives within its own timeout, so a shorter one
+    /// here would end each idle stream.
+    #[must_use]
+    pub(super) fn with_read_timeout(self, timeout: Duration) -> PeerLinks<H> {
+        PeerLinks { read_timeout: timeout.max(SILENCE_TIMEOUT), ..self }
     }
 
     /// The same links, whose snapshots give way when writes need their disk space.
@@ -247,6 +257,7 @@ impl<H: Host> PeerLinks<H> {
             metrics: self.metrics.clone(),
             logger: self.logger.clone(),
             dial_timeout: self.dial_timeout,
+            read_timeout: self.read_timeout,
             url_index: 0,
         }
     }
@@ -431,6 +442,7 @@ struct LinkContext<H> {
     metrics: Metrics,
     logger: Logger,
     dial_timeout: Duration,
+    read_timeout: Duration,
     /// The index of the current URL, modulo their number.
     url_index: usize,
 }

@@ -55,8 +55,28 @@ impl ReaderQueue {
 impl<H> LinkContext<H> {
     fn on<G>(self, host: G) -> LinkContext<G> {
         let LinkContext {
-            me, peer, urls, inputs, metrics, logger, dial_timeout, url_index, ..
+            me,
+            peer,
+            urls,
+            inputs,
+            metrics,
+            logger,
+            dial_timeout,
+            read_timeout,
+            url_index,
+            ..
         } = self;
-        LinkContext { host, me, peer, urls, inputs, metrics, logger, dial_timeout, url_index }
+        LinkContext {
+            host,
+            me,
+            peer,
+            urls,
+            inputs,
+            metrics,
+            logger,
+            dial_timeout,
+            read_timeout,
+            url_index,
+        }
     }
 }

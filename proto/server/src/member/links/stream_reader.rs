@@ -174,7 +174,7 @@ async fn read<H: Host>(
     let (mut reader, mut queued) = (StreamReader::new(channel), QueuedBytes::default());
     let (mut progress, mut waits_since) = (ProgressMeter::default(), None);
     while let Ok(Some(Ok(frame))) =
-        way.time().within(SILENCE_TIMEOUT, life.until(body.frame())).await
+        way.time().within(way.read_timeout, life.until(body.frame())).await
     {
         let Ok(bytes) = frame.into_data() else { continue };
         received.inc_by(bytes.len() as u64);

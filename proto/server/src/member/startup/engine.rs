@@ -303,6 +303,7 @@ impl<H: ServerRuntime> EngineBuilder<'_, H> {
             others.iter().map(|(id, member)| (*id, member.peer_urls.clone())).collect(),
         )
         .with_routes(peers.routes.clone())
+        .with_read_timeout(self.config.peer_read_timeout)
         .with_admission(self.admission.clone())
         .with_logger(self.logger.clone());
         let shards = self.config.shards.get();
