@@ -62,8 +62,10 @@ struct Pair {
 impl Pair {
     async fn start(peers: &Release) -> Pair {
         let (dir, keel) = (temp_dir(), ours());
+        // etcd's default, on which the headers of its responses depend.
+        let flags = [UNSYNCED[0], "--cors=*"];
         let (ours, theirs) = tokio::join!(
-            start("keel", &keel, dir.path(), &UNSYNCED),
+            start("keel", &keel, dir.path(), &flags),
             start("etcd", &peers.etcd, dir.path(), &UNSYNCED)
         );
         for server in [&ours, &theirs] {

@@ -54,7 +54,8 @@ const METADATA: &str = "grpc-metadata-";
 /// Answers a request below `/v3/`, if access to the pages is allowed.
 pub(super) async fn answer(services: &Services, request: Request<RequestBody>) -> Response<Body> {
     let access = &services.context().info.access;
-    if let Some(refusal) = access.reject_unknown_host(&request) {
+    let refusal = access.reject_unknown_host(&request);
+    if let Some(refusal) = refusal.or_else(|| access.reject_foreign_page(request.headers())) {
         drain_body(request.into_body()).await;
         return refusal;
     }

@@ -7,6 +7,7 @@
 use super::http_server::{HttpServer, serve};
 use super::remote_service::RemoteService;
 use super::shadow_port;
+use crate::api::page_response;
 use crate::member::autopilot::{Exchange, PeerHost};
 use crate::member::config::{Config, LISTEN_PEER, Limits, Listen};
 use crate::member::links::member_list::{MEMBERS_PATH, log_state, own_urls, write_log_state};
@@ -17,6 +18,8 @@ use crate::node::LeaderCall;
 use crate::peer::headers::{PeerIdentity, sender_id};
 use crate::peer::{self, PeerInput};
 use crate::{Handle, Services};
+use http::StatusCode;
+use http::header::ORIGIN;
 use keel_core::NodeId;
 use keel_host::tls::Endpoint;
 use keel_host::{BoxedTask, Failure, Host, Logger, Stop, TaskGuard, Time, format_timestamp};
@@ -261,7 +264,7 @@ impl<R: ServerRuntime> PeerPort<'_, R> {
         share: ShardConnections<Socket<R>>,
     ) -> Result<BoxedTask, Failure> {
         let server = HttpServer {
-            answer: self.service.clone().into_handler(),
+            answer: without_web_pages(self.service.clone()).into_handler(),
             limits: Limits::default(),
             host: self.host.clone(),
             connections: share.connections,
@@ -273,4 +276,20 @@ impl<R: ServerRuntime> PeerPort<'_, R> {
         let port = listener.map(|listener| (listener, Vec::new()));
         Ok(Box::pin(serve(server, peer::server::classify, port, share)))
     }
+}
+
+/// No member or tool names an origin. A web page does, and could otherwise promote a learner or delete a quarantined copy
+/// on the machine of its reader.
+fn without_web_pages(service: BoxedService) -> BoxedService {
+    let service = service.into_handler();
+    BoxedService::for_clients(move |request, client| {
+        let response = (!request.headers().contains_key(ORIGIN)).then(|| service(request, client));
+        async move {
+            let Some(response) = response else {
+                let text = "web pages may not call the peer port\n";
+                return page_response(StatusCode::FORBIDDEN, "text/plain; charset=utf-8", text);
+            };
+            response.await
+        }
+    })
 }
