@@ -355,6 +355,7 @@ mutants! {
     IgnoresCallers: "Empty hosts bootstrap while a member that they cannot call back calls them.",
     IgnoresLateTwin: "A member starts although a process with its id has called during its survey.",
     ClonePassesForMove: "Copies in another deployment keep the cluster's id.",
+    LeftoverPassesForRename: "The files of a drill run when their host joins the cluster that they were copied from.",
     LeavesBeforeSuccessor: "A voter that restarts during a move is removed before a new host has its place.",
     MoveNeedsNewestLog: "A moved member that has missed a write cannot complete a quorum.",
 

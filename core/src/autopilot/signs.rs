@@ -3,7 +3,8 @@
 use super::health::newest_log;
 use super::location::is_at_listed_url;
 use super::{
-    ClaimStage, Contest, Peers, Report, Survey, Wait, best_survivor, silent_peers, wait_for_leader,
+    ClaimStage, Contest, MemberStage, Peers, Report, Survey, Wait, best_survivor, silent_peers,
+    wait_for_leader,
 };
 use crate::types::NodeId;
 use alloc::string::String;
@@ -50,6 +51,34 @@ impl Signs {
         self.has_foreign_files && !is_at_listed_url(survey) && !mutant!(ClonePassesForMove)
     }
 
+    /// The peer because of which files from another deployment may be left from a drill. Their cluster descends from the
+    /// one that the flags name, and would replace it. So they pass for a rename only while no other cluster answers, and
+    /// none could: their own has a leader, or each further host in the flags is new.
+    pub(crate) fn doubts_rename<'a>(&self, survey: &'a Survey) -> Option<&'a String> {
+        if !self.has_foreign_files || mutant!(LeftoverPassesForRename) {
+            return None;
+        }
+        let (own, informed) = (survey.own().running()?, survey.best_informed()?);
+        if let Some((url, _)) = survey.running().find(|(_, peer)| peer.cluster.id != own.cluster.id)
+        {
+            return Some(url);
+        }
+        let is_led = survey.fellows(own).any(|(url, _)| survey.reports[url].may_be_led());
+        // A clone waits for a recovery, whoever answers.
+        if is_led || self.is_clone(survey) {
+            return None;
+        }
+        let is_known = |url: &String| {
+            let stage = survey.reports.get(url).map(|report| &report.stage);
+            informed.cluster.listed_at(url).is_some()
+                || matches!(
+                    stage,
+                    Some(MemberStage::Running(_) | MemberStage::Empty { has_served: false, .. })
+                )
+        };
+        survey.own().declared.iter().find(|url| !is_known(url))
+    }
+
     /// What a member that knows no leader waits for.
     #[must_use]
     pub fn wait_for_leader(&self, survey: &Survey) -> Wait {
@@ -77,6 +106,7 @@ impl Signs {
     #[must_use]
     pub fn best_survivor<'a>(&self, survey: &'a Survey) -> Option<&'a String> {
         match self.wait_for_leader(survey) {
+            _ if self.doubts_rename(survey).is_some() => None,
             Wait::Clone => newest_log(survey),
             // Nothing tells copies of an unnamed deployment, or of an earlier release, from a move.
             Wait::Confirmation(moved) if survey.running().all(|(url, _)| moved.contains(url)) => {

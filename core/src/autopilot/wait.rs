@@ -63,6 +63,8 @@ pub enum Wait {
     Twins(String, [String; 2]),
     /// The member's files were copied from another deployment.
     Clone,
+    /// The member's files have run in another deployment, and this peer may belong to another cluster than theirs.
+    Leftover(String),
     /// This member is silent, and the flags drop it.
     Departure(String),
     /// This member lacks the autopilot, so the step is left to the operator.
@@ -188,6 +190,13 @@ impl fmt::Display for Wait {
                 "an operator: these files come from another deployment; to make a separate cluster of them, run \
                  `etcdctl autopilot recover --lost`; if the members have only moved, start them with their former \
                  --autopilot-name",
+            ),
+            Wait::Leftover(url) => write!(
+                f,
+                "an operator: these files have last run under another --autopilot-name, and {url} does not answer as \
+                 a member of their cluster; if they are left from a drill, stop the hosts that have such files, move \
+                 those away, and start them on empty data directories; if only the name has changed, start this \
+                 member with the former one, and change the name when the cluster is at rest"
             ),
             Wait::Departure(url) => write!(
                 f,

@@ -178,4 +178,6 @@ pub struct FoundMember {
     pub is_sole_voter: bool,
     /// Whether it has joined, and was sent nothing yet.
     pub has_empty_log: bool,
+    /// Whether the files have last run under another deployment's name.
+    pub has_foreign_files: bool,
 }

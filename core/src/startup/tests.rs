@@ -194,6 +194,7 @@ impl StartDriver for &mut ScriptedDriver<'_> {
                 is_removed: words == "removed",
                 is_sole_voter: words == "sole",
                 has_empty_log: words == "blank",
+                has_foreign_files: false,
             }),
         })
     }

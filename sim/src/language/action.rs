@@ -259,6 +259,8 @@ actions! {
     MakeNeighbour(these: Target) = "make-neighbour _", on PRIMITIVE;
     /// Give these machines to another deployment, which has no name.
     MakeUnnamedNeighbour(these: Target) = "make-unnamed-neighbour _", on PRIMITIVE;
+    /// Take these machines back from the other deployment, with the disks that they have.
+    Reclaim(these: Target) = "reclaim _", on PRIMITIVE;
     /// Cut the power for good: the machine and its disk are gone.
     Destroy(these: Target) = "destroy _", on PRIMITIVE;
     /// Kill the processes of two machines, and exchange their disks.

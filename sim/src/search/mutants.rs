@@ -73,6 +73,7 @@ pub fn detect(mutant: Mutation, seeds: impl IntoIterator<Item = u64>) -> Detecti
         | Mutation::IgnoresCallers
         | Mutation::IgnoresLateTwin
         | Mutation::ClonePassesForMove
+        | Mutation::LeftoverPassesForRename
         | Mutation::LeavesBeforeSuccessor
         | Mutation::MoveNeedsNewestLog
         | Mutation::ServesBeforeAuth

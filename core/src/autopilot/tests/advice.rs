@@ -110,6 +110,10 @@ fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
         Clone =>
             "| start 1 2 3; copy 1 4, copy 2 5, copy 3 6, cloned 4 5 6, stop 1 2 3, --peers 4 5 6, start 4 5 6
              | recover --lost | recover 4",
+        Leftover(url(1)) =>
+            "| start 1 2 3; firewall 1 2 3, copy 3 4, cloned 4, --peers 4, start 4; recover 4;
+               firewall, cloned 4, --peers 1 2 3 4, start 4; start 1; start 2; start 3
+             | on empty data directories | wipe 4, start 4",
         Departure(url(3)) => "| start 1 2 3; stop 3, --peers 1 2, start 1 2 | member remove | remove 1 3",
         Misplaced =>
             "| start 1 2 3; copy 1 4, wipe 1 2 3, --peers 4 5 6, start 4 5 6 | recover --lost | recover 4",

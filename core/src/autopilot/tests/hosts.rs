@@ -469,6 +469,7 @@ impl StartDriver for ModelDriver {
     }
 
     fn run(self, _: Term) -> StartResult<Self> {
+        self.hosts.borrow_mut().cloned.remove(&self.at);
         Ok(())
     }
 

@@ -328,6 +328,31 @@ fn no_confirmation_lets_files_of_another_deployment_keep_their_ids() {
 }
 
 #[test]
+fn files_of_another_deployment_pass_for_a_rename_only_where_no_other_cluster_can_be() {
+    let signs = Signs { has_foreign_files: true, ..Signs::default() };
+    for (places, size, doubted) in [
+        // Only the name has changed.
+        ("voter", 1, None),
+        ("voter gone gone", 3, None),
+        // The cluster also grows.
+        ("voter empty empty", 3, None),
+        ("voter leader voter silent silent", 5, None),
+        // The hosts in the flags have, or may have, another cluster.
+        ("voter unlisted+foreign silent", 3, Some(2)),
+        ("voter leader voter unlisted+foreign", 4, Some(4)),
+        ("voter empty silent", 3, Some(3)),
+        ("voter gone gone silent", 4, Some(4)),
+        ("voter damaged empty", 3, Some(2)),
+        ("voter empty+served empty", 3, Some(2)),
+    ] {
+        let survey = survey(places, 1, size);
+        assert_eq!(signs.doubts_rename(&survey), doubted.map(url).as_ref(), "{places}");
+        assert_eq!(Signs::default().doubts_rename(&survey), None, "{places}, with its own files");
+        assert!(doubted.is_none() || signs.best_survivor(&survey).is_none(), "{places} recovers");
+    }
+}
+
+#[test]
 fn raft_takes_no_message_from_another_url_while_the_member_answers() {
     let mut routes = Routes::default();
     routes.observe(&survey("leader voter gone voter=0", 1, 4));

@@ -45,10 +45,11 @@ enum Verdict {
 impl<D: StartDriver> StartMachine<D> {
     /// An ordinary start listens before it asks, so that of two processes with one id at least one learns of the other.
     /// Any other is silent until its first survey, since its report would mislead: peers would forget its recovery and
-    /// accept a second one, or a moved member would give way to a log that is contradicted.
+    /// accept a second one, a moved member would give way to a log that is contradicted, or a cluster to its drill.
     pub(super) async fn vet(&mut self, member: FoundMember) -> StartResult<D, Phase> {
         let (stage, requests) = (self.stage, self.requests);
-        let listens = stage == StartStage::Settled && !requests.recovery && requests.copy.is_none();
+        let is_asked = requests.recovery || requests.copy.is_some();
+        let listens = stage == StartStage::Settled && !is_asked && !member.has_foreign_files;
         self.driver.announce_member(listens).await;
         let fence = match stage {
             StartStage::Fenced(fence) => FenceWatch::behind(fence),
@@ -179,6 +180,10 @@ impl<D: StartDriver> Vetting<'_, D> {
     }
 
     fn use_files(&mut self, survey: &Survey, has_listened: bool) -> Verdict {
+        if let Some(peer) = self.start.signs.doubts_rename(survey) {
+            // Peers that lack a leader would take its report for a proof that their cluster was replaced.
+            return Verdict::Withdraw(Wait::Leftover(peer.clone()).to_string());
+        }
         self.rival = rival_at_start(survey, self.member.is_sole_voter, self.rival.take());
         let (recovers, start) = (self.may_recover(survey), &mut *self.start);
         if let Some(wait) = start.deference.judge(start.signs.twin(self.member.id), true) {

@@ -34,6 +34,10 @@ impl Pilot {
         self.exchange.settings.update(|it| MemberSettings { rollback, ..it });
     }
 
+    pub(in crate::member) fn has_foreign_files(&self) -> bool {
+        self.surveyor.signs.has_foreign_files
+    }
+
     /// Makes the files this deployment's. A full disk must not keep the member from running.
     pub(in crate::member) fn stamp_files(&self, disk: &mut dyn StartRecord) {
         let own = self.settings.deployment.stamp();

@@ -423,7 +423,8 @@ impl<'a> Starter<'a> {
         (self.kept.label.cluster, self.kept.label.last) =
             (member.owner.0, member.boot.last_entry());
         member.compare_with_peers(&self.host.runtime, config, logger).await?;
-        Ok(Ok(self.kept.member.insert(member).summary()))
+        let has_foreign_files = self.pilot.as_ref().is_some_and(|pilot| pilot.has_foreign_files());
+        Ok(Ok(self.kept.member.insert(member).summary(has_foreign_files)))
     }
 
     /// Files that could be read differ from the peers', and files that do not belong together have no single owner.

@@ -103,6 +103,7 @@ impl Layout {
                 Action::SetPeers(_, peers) => machine.peers = peers,
                 Action::MakeNeighbour(_) => machine.tenant = Tenant::Neighbour,
                 Action::MakeUnnamedNeighbour(_) => machine.tenant = Tenant::UnnamedNeighbour,
+                Action::Reclaim(_) => machine.tenant = Tenant::Ours,
                 Action::ToggleAutopilot(_) if machine.has_autopilot() => {
                     machine.flags = Flags::SelfRepair
                 }

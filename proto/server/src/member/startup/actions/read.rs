@@ -86,7 +86,7 @@ impl ReadMember {
         check.at_start(config, &self.boot).await
     }
 
-    pub(super) fn summary(&self) -> FoundMember {
+    pub(super) fn summary(&self, has_foreign_files: bool) -> FoundMember {
         let (cluster, id) = self.owner;
         let is_removed = self.boot.mentions_removal(id) && is_removed(&self.boot, id);
         FoundMember {
@@ -96,6 +96,7 @@ impl ReadMember {
             is_removed,
             is_sole_voter: self.boot.is_sole_voter(id),
             has_empty_log: self.boot.last_entry().1 == Index(0),
+            has_foreign_files,
         }
     }
 
