@@ -13,6 +13,7 @@ mod released;
 mod rollback;
 mod signals;
 mod snapshot_space;
+mod strangers;
 mod system_calls;
 
 use keel_testing::files::{self, temp_dir};
