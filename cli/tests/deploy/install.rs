@@ -4,13 +4,15 @@
 //! With `KEEL_UNLOCKED=1` the builds do not read the lock file either. That compiles all dependencies again as soon as the
 //! registry has a newer version of a basic one.
 
-use keel_testing::builds::{forget_own_crates, install, workspace};
+mod released_programs;
+
+use keel_testing::builds::{forget_own_crates, install, lock, workspace};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::runtimes;
 use keel_testing::server::Server;
 use keel_testing::tool::{Tool, ToolOutput};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const SOURCES: [&str; 8] =
@@ -35,8 +37,9 @@ fn an_installed_server_puts_and_gets_on_each_runtime() {
 
 #[test]
 fn a_crate_outside_simulates_members_as_the_manual_says() {
-    let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join("dependent");
+    let kept = dependents();
     let (repository, target, outside) = (kept.join("repository"), kept.join("target"), temp_dir());
+    let _turn = lock(&target);
     commit_sources(&repository);
     let manual = files::read_to_string(workspace().join("docs/applications/testing.md"));
     let block = |language| manual.split("```").find_map(|it| it.strip_prefix(language)).unwrap();
@@ -48,11 +51,7 @@ fn a_crate_outside_simulates_members_as_the_manual_says() {
     if std::env::var_os("KEEL_UNLOCKED").is_none() {
         write("Cargo.lock", &files::read_to_string(workspace().join("Cargo.lock")));
     }
-    let cargo = |args: &[&str]| {
-        let mut cargo = Command::new("nice");
-        cargo.args(["-n", "19", env!("CARGO")]).args(args).current_dir(&outside);
-        ToolOutput::of(cargo.env("CARGO_TARGET_DIR", &target)).ok()
-    };
+    let cargo = |args: &[&str]| cargo_outside(outside.path(), &target, args);
 
     let tree = cargo(&["tree", "--prefix=none"]);
     for heavy in ["glommio", "jemalloc", "object_store"] {
@@ -60,6 +59,17 @@ fn a_crate_outside_simulates_members_as_the_manual_says() {
     }
     forget_own_crates(&target.join("debug"));
     assert!(cargo(&["test", "--lib"]).contains("ok. 1 passed"));
+}
+
+/// Where the builds of users' crates keep what they have compiled, and share it.
+fn dependents() -> PathBuf {
+    Path::new(env!("CARGO_TARGET_TMPDIR")).join("dependent")
+}
+
+fn cargo_outside(package: &Path, target: &Path, args: &[&str]) -> String {
+    let mut cargo = Command::new("nice");
+    cargo.args(["-n", "19", env!("CARGO")]).args(args).current_dir(package);
+    ToolOutput::of(cargo.env("CARGO_TARGET_DIR", target)).ok()
 }
 
 mod debian {

@@ -59,7 +59,7 @@ fn hide_own_package(cargo: &mut Command) {
 }
 
 /// Two test programs may need a directory at the same time: one builds there, and the other waits.
-fn lock(dir: &Path) -> File {
+pub fn lock(dir: &Path) -> File {
     files::create_dir_all(dir);
     let turn = File::create(dir.join("lock")).expect("the target directory can be written");
     turn.lock().expect("a file can be locked");

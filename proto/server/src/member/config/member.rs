@@ -1,4 +1,4 @@
-//! The configuration that a member runs with. Unlike the released [`Config`], it can get new fields.
+//! The configuration that a member runs with.
 
 use super::Config;
 use crate::api::RedirectMode;

@@ -49,7 +49,7 @@ use std::time::Duration;
 use traffic::Traffic;
 
 /// What a server needs to know before it starts.
-// Releases have frozen its fields: a new setting goes into `MemberConfig`.
+// A new setting goes into `MemberConfig`.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The data directory (`--data-dir`).
