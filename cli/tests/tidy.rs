@@ -309,6 +309,7 @@ fn unsafe_stands_only_where_the_log_is_mapped_and_around_the_ring() {
         "runtime-glommio/src/net.rs",
         "runtime-glommio/src/probe.rs",
         "runtime-glommio/src/reactor/rings.rs",
+        "sim/src/drivers/real/host/network.rs",
         "sim/src/drivers/real/host/process.rs",
         "sim/src/drivers/real/host/syncs.rs",
         "sim/src/drivers/world/site/fork.rs",

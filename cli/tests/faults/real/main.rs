@@ -4,6 +4,7 @@ mod effects;
 mod exec;
 mod faults;
 mod page;
+mod privacy;
 mod rehearsal;
 mod sandbox;
 mod servers;

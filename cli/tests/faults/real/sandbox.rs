@@ -35,6 +35,12 @@ impl Sandbox {
         self
     }
 
+    /// Adds our client as `./etcdctl`.
+    pub(crate) fn with_etcdctl(self) -> Sandbox {
+        self.install(&ours().with_file_name("etcdctl"), "etcdctl");
+        self
+    }
+
     /// Adds a program with this text.
     pub(crate) fn with_script(self, name: &str, text: &str) -> Sandbox {
         let (source, program) = (self.path("script.txt"), self.path(name));
@@ -105,10 +111,19 @@ impl Sandbox {
 
     /// The temporary files, and the processes that were started here.
     pub(crate) fn leftovers(&self) -> Vec<String> {
-        let list = |dir| fs::read_dir(dir).expect("it exists").flatten().map(|entry| entry.path());
-        let here = self.0.path().canonicalize().expect("it exists");
-        let runs_here = |it: &PathBuf| fs::read_link(it.join("cwd")).is_ok_and(|cwd| cwd == here);
-        let processes = list(PathBuf::from("/proc")).filter(runs_here);
-        list(self.path("tmp")).chain(processes).map(|path| path.display().to_string()).collect()
+        let all = entries(&self.path("tmp")).into_iter().chain(self.processes());
+        all.map(|path| path.display().to_string()).collect()
     }
+
+    /// The directories in `/proc` of the processes that were started here.
+    pub(crate) fn processes(&self) -> Vec<PathBuf> {
+        let here = self.0.path().canonicalize().expect("it exists");
+        let mut processes = entries(Path::new("/proc"));
+        processes.retain(|process| fs::read_link(process.join("cwd")).is_ok_and(|cwd| cwd == here));
+        processes
+    }
+}
+
+pub(crate) fn entries(dir: &Path) -> Vec<PathBuf> {
+    fs::read_dir(dir).expect("it exists").flatten().map(|entry| entry.path()).collect()
 }

@@ -2,7 +2,7 @@
 
 use crate::real::{server, until_signal};
 use crate::scenarios::read;
-use keel_sim::real::{ExtraFlags, RealRun, ServerSpec};
+use keel_sim::real::{ExtraFlags, RealRun, ServerSpec, keep_private};
 use keel_sim::scenario::{Level, Platform, Scenario, ScenarioFile};
 use keel_sim::{Availability, Violation};
 use std::path::{Path, PathBuf};
@@ -22,7 +22,9 @@ pub(crate) fn calibrate(paths: &[PathBuf]) -> Result<ExitCode, String> {
     let keel = server("keel")?;
     // A mistake in any file shows before the first run.
     for path in paths {
-        read(path, None).or_else(|why| read(path, Some(Platform::Real)).map_err(|_| why))?;
+        let file =
+            read(path, None).or_else(|why| read(path, Some(Platform::Real)).map_err(|_| why))?;
+        keep_private(&file.scenario).map_err(|error| format!("{}: {error}", path.display()))?;
     }
     until_signal(async {
         let (mut agreeing, mut differing) = (0, 0);

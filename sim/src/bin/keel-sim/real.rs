@@ -2,7 +2,7 @@
 
 use crate::pages;
 use keel_sim::picture::ScenarioPage;
-use keel_sim::real::{ExtraFlags, GoClient, RealReport, RealRun, ServerSpec};
+use keel_sim::real::{ExtraFlags, GoClient, RealReport, RealRun, ServerSpec, keep_private};
 use keel_sim::scenario::{Expect, Platform, Scenario};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::ffi::OsString;
@@ -82,7 +82,8 @@ pub(crate) struct ExecOptions {
     /// Keep the members' logs and the events in this directory.
     #[arg(long, value_name = "DIR")]
     logs: Option<PathBuf>,
-    /// The program and its arguments. It gets ETCD_ENDPOINTS and ETCDCTL_ENDPOINTS.
+    /// The program and its arguments. It gets ETCD_ENDPOINTS and ETCDCTL_ENDPOINTS. If the scenario has a
+    /// snapshot, it shares a network with the members, and reaches nothing else.
     #[arg(last = true, required = true)]
     program: Vec<OsString>,
 }
@@ -108,6 +109,10 @@ pub(crate) fn compare(options: &RealOptions) -> Result<ExitCode, String> {
     let comparisons = comparisons.collect::<Result<Vec<_>, _>>()?;
     until_signal(async {
         let client = options.client.build().await?;
+        // Only now, since Go may have had to download its modules.
+        for (_, run) in comparisons.iter().flat_map(|comparison| &comparison.columns) {
+            keep_private(run.scenario()).map_err(|error| error.to_string())?;
+        }
         let mut all_pass = true;
         for comparison in comparisons {
             all_pass &= comparison.run(client.as_ref()).await?;

@@ -3,6 +3,7 @@
 use super::access::{ClusterAccess, Route};
 use super::host::scratch::{ScratchDir, check_space};
 use super::member::{RealMember, Seat};
+use super::privacy::create_log;
 use super::{RealRun, actions, relay};
 use crate::clients::black_box::POLL_INTERVAL;
 use crate::clients::grpc::Workload;
@@ -62,9 +63,10 @@ impl RealCluster {
     pub(super) fn new(run: RealRun) -> io::Result<RealCluster> {
         let scratch = ScratchDir::new()?;
         let logs = run.logs.as_deref().unwrap_or(scratch.path());
-        let events = fs::create_dir_all(logs)
-            .and_then(|()| File::create(logs.join("events.log")))
-            .map_err(|it| io::Error::other(format!("cannot write to {}: {it}", logs.display())))?;
+        let events =
+            fs::create_dir_all(logs).and_then(|()| create_log(&logs.join("events.log"))).map_err(
+                |it| io::Error::other(format!("cannot write to {}: {it}", logs.display())),
+            )?;
         let member = |at| RealMember::new(at, &run, scratch.path(), logs).map(RefCell::new);
         Ok(RealCluster {
             members: (0..run.scenario.knobs.machines()).map(member).collect::<Result<_, _>>()?,

@@ -17,6 +17,7 @@ mod host;
 mod load;
 mod member;
 mod operator;
+mod privacy;
 mod recovery;
 mod relay;
 mod restore;
@@ -28,6 +29,7 @@ mod timeline;
 pub use go_client::GoClient;
 pub use host::freezer::{DiskLayer, FreezableDisk};
 pub use host::volumes::TmpfsVolume;
+pub use privacy::keep_private;
 pub use server::{ExtraFlags, ServerSpec};
 
 use crate::language::Scenario;
@@ -92,7 +94,13 @@ impl RealRun {
         run.check_support().map(|()| run)
     }
 
-    /// Runs the scenario with its load, and checks the result.
+    /// What it runs.
+    #[must_use]
+    pub fn scenario(&self) -> &Scenario {
+        &self.scenario
+    }
+
+    /// Runs the scenario with its load, and checks the result. A snapshot is [kept private](keep_private).
     ///
     /// # Errors
     ///
@@ -102,7 +110,7 @@ impl RealRun {
         self.with_cluster(async |cluster| load::measure(cluster, client).await).await
     }
 
-    /// Runs a program in place of the scenario's load, until it exits.
+    /// Runs a program in place of the scenario's load, until it exits. A snapshot is [kept private](keep_private).
     ///
     /// # Errors
     ///
@@ -131,6 +139,7 @@ impl RealRun {
         &self,
         work: impl AsyncFnOnce(&Rc<RealCluster>) -> io::Result<T>,
     ) -> io::Result<T> {
+        keep_private(&self.scenario)?;
         let run = async {
             let cluster = Rc::new(RealCluster::new(self.clone())?);
             tokio::select! {

@@ -1,5 +1,6 @@
 //! Follows what a member prints, over all its starts. keel and etcd use the same words.
 
+use super::privacy::create_log;
 use serde_json::Value;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -18,7 +19,7 @@ pub(super) struct ServerLog {
 impl ServerLog {
     pub(super) fn create(path: &Path) -> io::Result<ServerLog> {
         Ok(ServerLog {
-            writer: File::create(path)?,
+            writer: create_log(path)?,
             reader: BufReader::new(File::open(path)?),
             partial: Vec::new(),
             last_error: String::new(),

@@ -4,7 +4,9 @@
 //! as soon as all its users have closed a pipe.
 
 use keel_load::child::cannot_run;
+use std::fs::Permissions;
 use std::io::{self, PipeWriter};
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -23,7 +25,9 @@ pub(crate) struct ScratchDir {
 
 impl ScratchDir {
     pub(crate) fn new() -> io::Result<ScratchDir> {
-        let dir = tempfile::TempDir::with_prefix("keel-sim-");
+        // The members' disks may hold a user's snapshot.
+        let owner_only = Permissions::from_mode(0o700);
+        let dir = tempfile::Builder::new().prefix("keel-sim-").permissions(owner_only).tempdir();
         let dir = dir.map_err(|error| io::Error::other(format!("{error}: set TMPDIR")))?;
         check_space(dir.path())?;
         let (closed, in_use) = io::pipe()?;
