@@ -11,6 +11,7 @@ then covered the sequences of every length.
 import hashlib
 import os
 import shutil
+import stat
 import subprocess
 import sys
 import tempfile
@@ -21,6 +22,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 DEBIAN = HERE.parents[3] / "deploy/debian"
 DPKG = "dpkg --force-depends --force-unsafe-io --log=/dev/null"
+ETCD_ID = 100
 
 STEPS = {
     "install": f"{DPKG} --install /mnt/keel.deb",
@@ -36,6 +38,7 @@ HOSTS = {
     "a new host": "true",
     "a host with settings": "echo ETCD_NAME=a >/etc/default/etcd",
     "a running member": MEMBER,
+    "a member of an earlier package": f"{MEMBER}; chown 0:0 /etc/default/etcd; chmod 644 /etc/default/etcd",
     "a stopped member": f"{MEMBER}; systemctl stop etcd",
     "a disabled member": f"{MEMBER}; systemctl stop etcd; systemctl disable etcd",
     "a running etcd-server": SERVER,
@@ -85,6 +88,11 @@ def facts_of(host: Path) -> Facts:
         starts_at_boot=has_link and (host / "upper/lib/systemd/system/etcd.service").is_file(),
         is_disabled=is_known and not has_link,
     )
+
+
+def has_closed_settings(host: Path) -> bool:
+    about = (host / "etc/default/etcd").stat()
+    return (about.st_uid, about.st_gid, stat.S_IMODE(about.st_mode)) == (0, ETCD_ID, 0o640)
 
 
 @dataclass(frozen=True)
@@ -160,8 +168,8 @@ def make_empty_host(host: Path) -> None:
         (host / link).symlink_to(f"usr/{link}")
     write(host / "dev/null", "")
     write(host / "var/lib/dpkg/status", "")
-    write(host / "etc/passwd", "root:x:0:0::/:\netcd:x:100:100::/:\n")
-    write(host / "etc/group", "root:x:0:\netcd:x:100:\n")
+    write(host / "etc/passwd", f"root:x:0:0::/:\netcd:x:{ETCD_ID}:{ETCD_ID}::/:\n")
+    write(host / "etc/group", f"root:x:0:\netcd:x:{ETCD_ID}:\n")
     enter(host, f"rm -f {PACKAGE_PATHS}; cp --remove-destination /mnt/systemctl /usr/bin")
 
 
@@ -189,7 +197,7 @@ def fingerprint(host: Path) -> bytes:
         if path.is_symlink() or name.startswith(b"var/lib/etcd"):
             digest.update(name)
         elif path.is_file() and not name.endswith(b"-old"):
-            digest.update(name + b"\n".join(sorted(path.read_bytes().splitlines())))
+            digest.update(name + b"%o" % path.stat().st_mode + b"\n".join(sorted(path.read_bytes().splitlines())))
     return digest.digest()
 
 
@@ -210,6 +218,8 @@ def explore(empty: Path) -> None:
             outcome = Outcome(was_started, now.runs, now.starts_at_boot)
             if outcome != expected(step, before):
                 wrong.append(f"{story}, {step}: {outcome} after {before}")
+            if step in ("install", "upgrade") and not has_closed_settings(changed):
+                wrong.append(f"{story}, {step}: the settings are not just for root and the group etcd")
             waiting.append((changed, f"{story}, {step}"))
     if wrong:
         sys.exit("\n".join(wrong))

@@ -9,6 +9,9 @@ apt() { apt-get --yes --quiet -o Dpkg::Use-Pty=0 "$@"; }
 pid() { systemctl show --value --property MainPID etcd; }
 state_is() { [ "$(systemctl is-active etcd)" = "$1" ]; }
 
+# settings_are 'OWNER:GROUP MODE' [FILE]
+settings_are() { [ "$(stat --format '%U:%G %a' "${2:-$settings}")" = "$1" ]; }
+
 eventually() {
   local end=$((SECONDS + 60))
   until "$@"; do
@@ -75,13 +78,22 @@ story_fresh() {
   intact keel
   systemctl is-enabled etcd
   [ "$(stat --format '%U:%G %a' /var/lib/etcd)" = 'etcd:etcd 700' ]
+  settings_are 'root:etcd 640'
   bash -c '. /usr/share/bash-completion/completions/etcdctl && complete -p etcdctl'
 
   local before
   before=$(pid)
+  # As earlier packages have left it.
+  chown root:root $settings && chmod 644 $settings
   apt install /mnt/next.deb
   [ "$(pid)" != "$before" ]
   serves keel
+  settings_are 'root:etcd 640'
+
+  dpkg-statoverride --update --add root root 644 $settings
+  dpkg --install /mnt/next.deb
+  settings_are 'root:root 644'
+  dpkg-statoverride --remove $settings
 
   apt purge keel
   state_is inactive
@@ -134,7 +146,7 @@ story_beside_a_foreign_unit() {
 # The unit does not say what its script runs.
 story_unit_with_a_wrapper() {
   apt install /mnt/trixie/*
-  printf '%s\n' '#!/bin/sh' 'exec /usr/bin/etcd' >/opt/run-etcd
+  printf '%s\n' '#!/bin/sh' ". $settings" 'exec /usr/bin/etcd' >/opt/run-etcd
   chmod +x /opt/run-etcd
   drop_in ExecStart= ExecStart=/opt/run-etcd
   systemctl restart etcd
@@ -243,6 +255,8 @@ story_over_etcd_and_back() {
   serves 3.5.
   apt install /mnt/keel.deb
   serves keel
+  settings_are 'root:etcd 640'
+  settings_are 'root:etcd 640' $settings.distrib
   apt purge keel
   serves 3.5.
   intact etcd-server etcd-client
