@@ -41,7 +41,6 @@ ignored:
   usePasswordFiles: the password is always a file
   kubeVersion: the chart asks the cluster
   image.debug: only logLevel counts
-  auth.rbac.allowNoneAuthentication: only auth.rbac.create counts
   metrics.useSeparateEndpoint: metrics always have a port of their own
   persistence.accessMode: only persistence.accessModes counts, as in Bitnami's chart
   service.peerPort: peers use the headless Service

@@ -53,6 +53,8 @@ auth:
   rbac:
     # Adds the user root and enables authentication, before any client is served.
     create: false
+    # With false, the chart refuses a release without `create`.
+    allowNoneAuthentication: true
     # Without one of these two, a password is generated and kept in a Secret.
     rootPassword: ""
     existingSecret: ""
@@ -79,6 +81,8 @@ auth:
   peer:
     # auto: `helm install` generates a certificate for a new cluster, and an existing cluster keeps what it has; off
     # under `helm template`. true: it is also generated if there is none of the three above.
+    # With false or useAutoTLS, any pod can read all keys at this port. So if clients must authenticate, the chart
+    # refuses an `auto` that means off.
     secureTransport: auto
     enableAuthentication: false  # always so, except with useAutoTLS
     # The name that a peer's certificate must have, and no other of its CA may: peer.etcd.NAMESPACE.svc.cluster.local

@@ -38,7 +38,14 @@
 {{- if and .Values.certManager.issuerRef (not (has true (list .Values.auth.client.secureTransport .Values.auth.peer.secureTransport))) -}}
   {{- fail "certManager.issuerRef is set, and TLS is off: set auth.client.secureTransport and auth.peer.secureTransport" -}}
 {{- end -}}
+{{- include "keel.checkPeerPort" . -}}
+{{- if and .Values.networkPolicy (not (hasKey .Values.networkPolicy "enabled")) -}}
+  {{- fail "the chart makes no NetworkPolicy, so networkPolicy would restrict nobody: put one into extraDeploy, and remove that value" -}}
+{{- end -}}
 {{- with .Values.auth -}}
+  {{- if and (not (include "keel.hasRoot" $)) (eq (toString .rbac.allowNoneAuthentication) "false") -}}
+    {{- fail "auth.rbac.allowNoneAuthentication is false, and authentication is off: set auth.rbac.create=true" -}}
+  {{- end -}}
   {{- if and (not (include "keel.hasRoot" $)) (or .rbac.rootPassword .rbac.existingSecret) -}}
     {{- fail "root has a password, and authentication is off: set auth.rbac.create=true" -}}
   {{- end -}}
@@ -62,6 +69,8 @@
   {{- $hasIdleSecret := and (or .existingSecret .identitySecret) (not (include "keel.restoreFrom" $)) -}}
   {{- if and (not .url) (or .restore .recipients .interval .retention $hasIdleSecret) -}}
     {{- fail "the archive has settings but no URL: set archive.url" -}}
+  {{- else if has "" (.recipients | default list) -}}
+    {{- fail "archive.recipients has an empty entry: name a public key, or remove the list to archive without encryption" -}}
   {{- else if and .restore .recipients (not .identitySecret) -}}
     {{- fail "archive.restore needs the private key of an encrypted archive: set archive.identitySecret" -}}
   {{- else if and (hasPrefix "file://" .url) (not (include "keel.isMounted" (list $ (trimPrefix "file://" .url)))) -}}
@@ -91,6 +100,25 @@
   {{- else if has .name $taken -}}
     {{- fail (printf "remove %s from extraEnvVars: the chart's own flags decide that" .name) -}}
   {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Whoever can use the peer port has all keys, whatever clients must show. So beside their authentication, only a value that
+the user has set leaves it open: secureTransport=false or useAutoTLS. The chart cannot turn TLS on instead, since the scheme
+is part of the peer URLs on the volumes.
+*/}}
+{{- define "keel.checkPeerPort" -}}
+{{- $checksClients := or (include "keel.hasRoot" .) (include "keel.tokenSecret" .) (include "keel.tls" (list . "client") | fromYaml).verified -}}
+{{- range .Values.extraEnvVars -}}
+  {{- $isOn := or .valueFrom (not (has (.value | default "" | toString | lower) (list "" "0" "f" "false"))) -}}
+  {{- if and $isOn (has .name (list "ETCD_AUTOPILOT_ROOT_PASSWORD_FILE" "ETCD_CLIENT_CERT_AUTH" "ETCD_TRUSTED_CA_FILE")) -}}
+    {{- $checksClients = true -}}
+  {{- end -}}
+{{- end -}}
+{{- $isChosen := eq (toString .Values.auth.peer.secureTransport) "false" -}}
+{{- if and $checksClients (not $isChosen) (not (include "keel.tls" (list . "peer"))) -}}
+  {{- fail "clients must authenticate, but any pod could read all keys at the peer port: set auth.peer.secureTransport=true if the release is new or has peer TLS, or else auth.peer.secureTransport=false to leave that port open" -}}
 {{- end -}}
 {{- end -}}
 

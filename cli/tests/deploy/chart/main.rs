@@ -58,7 +58,7 @@ fn values_lead_to_what_the_table_says() {
 fn an_entry_that_repeats_another_replaces_it() {
     let helm = Helm::find();
     let values = "
-        auth: {rbac: {create: true}}
+        auth: {rbac: {create: true}, peer: {secureTransport: false}}
         persistence: {enabled: false}
         global: {imagePullSecrets: [one]}
         image: {pullSecrets: [{name: one}, two]}

@@ -628,6 +628,7 @@ step_released() {
   common_values | helm upgrade etcd "$chart" --values - --set minReadySeconds=15 >/dev/null
   is_at_rest 3 || fail "this chart's defaults restart the members"
   ! compacts_at_quota || fail "an upgrade has turned compaction on"
+  refused "any pod could read all keys" --set auth.rbac.create=true
   planned "a release of the chart 0.2.0 is upgraded"
   uninstall
   install_plain
