@@ -21,7 +21,8 @@ services:
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://etcd1:2380
       ETCD_ADVERTISE_CLIENT_URLS: http://etcd1:2379
     volumes: ["etcd1:/etcd-data"]
-    ports: ["2379:2379"]
+    # The members have no password, so other machines must not reach them.
+    ports: ["127.0.0.1:2379:2379"]
   etcd2:
     <<: *member
     environment:

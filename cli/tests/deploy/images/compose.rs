@@ -20,10 +20,11 @@ pub(crate) fn three_members_live_and_come_back(engine: &Engine) {
         assert!(output.contains(&format!("\"ETCD_NAME={member}\"")), "{output}");
         assert_contains(&output, "\"--log-level=warn\"");
         assert_eq!(
-            output.contains("\"HostPort\""),
+            output.contains("\"HostIp\":\"127.0.0.1\""),
             member == "etcd1",
             "one port for all: {output}"
         );
+        assert!(!output.contains("\"HostIp\":\"0.0.0.0\""), "{output}");
     }
     put(engine, "a", "1");
     compose(engine, &["stop", "etcd2"]);

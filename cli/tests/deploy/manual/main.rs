@@ -63,6 +63,25 @@ fn each_link_to_a_section_finds_its_heading() {
     }
 }
 
+/// Without an address, Docker publishes a port on all interfaces.
+#[test]
+fn containers_publish_their_ports_only_on_loopback() {
+    let compose: Value = serde_yaml_ng::from_str(&read("compose.yaml")).expect("the text is YAML");
+    let services = compose["services"].as_object().expect("services by name").values();
+    let ports = services.filter_map(|service| service["ports"].as_array()).flatten();
+    let mut published: Vec<_> = ports.map(|port| port.as_str().expect("text").to_owned()).collect();
+    for path in ["README.md", "docs"].into_iter().flat_map(|path| pages(root().join(path))) {
+        let page = read(&path).replace("\\\n", " ");
+        for command in page.lines().filter(|line| line.starts_with("docker run")) {
+            let words: Vec<_> = command.split([' ', '=']).collect();
+            let flags = words.windows(2).filter(|pair| ["-p", "--publish"].contains(&pair[0]));
+            published.extend(flags.map(|pair| pair[1].to_owned()));
+        }
+    }
+    assert!(published.len() > 1, "the file and the manual publish a port each");
+    assert!(published.iter().all(|port| port.starts_with("127.0.0.1:")), "{published:?}");
+}
+
 #[test]
 fn each_alert_links_to_a_runbook_that_names_it() {
     let rules: Vec<Value> =

@@ -90,7 +90,7 @@ changing_hosts() {
   run 'Turn it on again'
   run 'Turn on peer TLS'
   [ "$(eventually etcdctl member list | grep --count 'https://etcd-[456].example.net:2380')" = 3 ] || fail "old URLs are listed"
-  for host in $members; do eventually has_greeting "$host"; done
+  for host in $members; do eventually has_greeting "$host" && keeps_secrets "$host"; done
 }
 
 crash() { for host; do ssh "$host" systemctl kill --signal KILL etcd; done; }
@@ -131,6 +131,16 @@ set_up() {
   if ETCDCTL_CERT=app.crt ETCDCTL_KEY=app.key etcdctl get /other; then fail "app reads outside its prefix"; fi
   is_peer member
   if is_peer app; then fail "a client's certificate opens the peer port"; fi
+  keeps_secrets "${hosts[@]}"
+}
+
+# Other users of these hosts can read neither the keys nor the settings.
+keeps_secrets() {
+  local host open
+  for host; do
+    open=$(ssh "$host" 'find /etc/default/etcd /etc/etcd/*.key -perm /077')
+    [ -z "$open" ] || fail "other users of $host can read $open"
+  done
 }
 
 back_up() {
