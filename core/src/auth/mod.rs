@@ -23,7 +23,7 @@ mod tokens;
 
 pub use permit::{Identity, Use};
 pub use request::{Access, AuthReply, Denial, Permission, Request};
-pub use tokens::{Token, Tokens};
+pub use tokens::{SimpleToken, Token, Tokens};
 
 use crate::code::{Code, Reader, Writer};
 use alloc::collections::BTreeMap;

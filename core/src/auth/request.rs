@@ -1,5 +1,6 @@
 //! Requests about users, roles and authentication, and their responses.
 
+use super::SimpleToken;
 use crate::command::Kind;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -19,7 +20,7 @@ pub enum Request {
         /// The user's name.
         user: String,
         /// The random first part of the token, chosen by the member that received the request.
-        prefix: String,
+        prefix: SimpleToken,
     },
     /// Add a user.
     AddUser {
@@ -195,7 +196,7 @@ pub enum AuthReply {
         revision: u64,
     },
     /// A token that all members accept.
-    Token(String),
+    Token(SimpleToken),
     /// The names of users or roles.
     Names(Vec<String>),
     /// The permissions of a role.

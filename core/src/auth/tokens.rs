@@ -6,7 +6,33 @@
 use crate::types::Instant;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use core::fmt;
 use core::time::Duration;
+
+/// A simple token, or its random part. It cannot be printed. `secrecy`'s types cannot be compared, as all data of the
+/// core must be.
+#[derive(Clone, PartialEq, Eq)]
+pub struct SimpleToken(String);
+
+impl SimpleToken {
+    /// Its text, which belongs in no log and no message.
+    #[must_use]
+    pub fn expose_secret(&self) -> &str {
+        &self.0
+    }
+}
+
+impl<T: Into<String>> From<T> for SimpleToken {
+    fn from(text: T) -> SimpleToken {
+        SimpleToken(text.into())
+    }
+}
+
+impl fmt::Debug for SimpleToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("SimpleToken").finish_non_exhaustive()
+    }
+}
 
 /// A change of the tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,7 +40,7 @@ pub enum Token {
     /// A token was issued.
     Issued {
         /// The token.
-        token: String,
+        token: SimpleToken,
         /// The user's name.
         user: String,
     },
@@ -28,7 +54,7 @@ pub enum Token {
 }
 
 /// The valid tokens.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Tokens {
     /// etcd's `--auth-token-ttl`: how long an unused token stays valid.
     ttl: Duration,
@@ -38,6 +64,12 @@ pub struct Tokens {
     holds: BTreeMap<String, usize>,
     /// When expired tokens are removed next.
     sweep: Instant,
+}
+
+impl fmt::Debug for Tokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tokens").field("count", &self.by_token.len()).finish_non_exhaustive()
+    }
 }
 
 impl Tokens {
@@ -58,7 +90,7 @@ impl Tokens {
                     });
                     self.sweep = now.after(ttl);
                 }
-                self.by_token.insert(token, (user, now));
+                self.by_token.insert(token.0, (user, now));
             }
             Token::Ended { user } => self.by_token.retain(|_, (of, _)| *of != user),
             Token::AllEnded => self.by_token.clear(),
@@ -105,6 +137,15 @@ mod tests {
 
     fn issued(token: &str, user: &str) -> Token {
         Token::Issued { token: token.into(), user: user.into() }
+    }
+
+    #[test]
+    fn no_token_can_be_printed() {
+        let mut tokens = Tokens::new(Duration::from_secs(10));
+        let news = issued("hunter2", "ann");
+        tokens.hear(at(0), news.clone());
+        tokens.hold(at(0), "hunter2");
+        assert!(!alloc::format!("{news:?} {tokens:?}").contains("hunter2"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::Node;
 use super::checkpoints::ChangedBytes;
 use super::quota;
-use crate::auth::{AuthReply, Request, Token};
+use crate::auth::{AuthReply, Request, SimpleToken, Token};
 use crate::command::{Command, Refusal, Reply};
 use crate::entry::{Entry, Payload, Proposal};
 use crate::limits::{APPLY_MAX, STEP_KEYS};
@@ -205,14 +205,14 @@ impl Node {
         }
     }
 
-    fn issue_token(&mut self, ticket: Ticket, request: &Request, token: &str) {
+    fn issue_token(&mut self, ticket: Ticket, request: &Request, token: &SimpleToken) {
         let Request::Authenticate { user, prefix } = request else { return };
         // The token of an old entry may have expired long ago, and this member cannot tell.
         let is_new = !self.incarnation.may_be_older(self.state.index().next())
             || self.requests.is_open(ticket);
-        if !prefix.is_empty() && (is_new || mutant!(ReplayIssuesTokens)) {
+        if !prefix.expose_secret().is_empty() && (is_new || mutant!(ReplayIssuesTokens)) {
             self.outbox
-                .push(Output::Token(Token::Issued { token: token.into(), user: user.clone() }));
+                .push(Output::Token(Token::Issued { token: token.clone(), user: user.clone() }));
         }
     }
 

@@ -16,7 +16,7 @@ const VOID: &[u8] = &[0xa2, 0x06, 2, 0x08, 0, 0xa2, 0x3f, 4, 0x0a, 0, 0x1a, 0];
 #[must_use]
 pub fn issues_token(entry: &Entry) -> bool {
     let Some(Command::Auth(request)) = entry.payload.command() else { return false };
-    matches!(&**request, Request::Authenticate { prefix, .. } if !prefix.is_empty())
+    matches!(&**request, Request::Authenticate { prefix, .. } if !prefix.expose_secret().is_empty())
 }
 
 /// An entry as etcd's log gets it.

@@ -701,5 +701,5 @@ fn a_member_takes_the_tokens_of_this_term_and_no_older_ones() {
             }
         }
     }
-    assert_eq!(issued, ["new.8"]);
+    assert_eq!(issued, ["new.8".into()]);
 }

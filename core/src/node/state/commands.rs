@@ -172,10 +172,11 @@ impl StateMachine {
         let before = (self.auth.revision(), self.auth.is_enabled());
         let mut answer = Auth::apply(&mut self.auth, request)?;
         match request {
-            Request::Authenticate { prefix, .. } if !prefix.is_empty() => {
+            Request::Authenticate { prefix, .. } if !prefix.expose_secret().is_empty() => {
                 // All members, including etcd's, derive the same token: its suffix is the index of
                 // the entry before this one.
-                answer = AuthReply::Token(format!("{prefix}.{}", self.index().0));
+                let token = format!("{}.{}", prefix.expose_secret(), self.index().0);
+                answer = AuthReply::Token(token.into());
             }
             Request::DeleteUser { user } | Request::ChangePassword { user, .. } => {
                 outbox.push(Output::Token(Token::Ended { user: user.clone() }));

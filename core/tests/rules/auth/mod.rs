@@ -166,9 +166,7 @@ fn request(words: &[&str]) -> Request {
         ["enable"] => Request::Enable,
         ["disable"] => Request::Disable,
         ["status"] => Request::Status,
-        ["authenticate", user] => {
-            Request::Authenticate { user: user.into(), prefix: String::from("x") }
-        }
+        ["authenticate", user] => Request::Authenticate { user: user.into(), prefix: "x".into() },
         ["add-user"] => Request::AddUser { user: String::new(), hash, no_password: false },
         ["add-user", user] => Request::AddUser { user: user.into(), hash, no_password: false },
         ["add-user", user, "certificate"] => {

@@ -15,6 +15,7 @@ use keel_core::command::Command;
 use keel_wire::messages::convert::auth::{permission_of, request};
 use keel_wire::messages::refusal;
 use keel_wire::messages::wire::etcdserverpb as pb;
+use secrecy::SecretString;
 use tonic::{Request, Response, Status};
 
 const GRANT_KEEPS_ACCESS: &str = "etcdserver: the role would keep its present access to this range; revoke that \
@@ -68,6 +69,7 @@ impl pb::AuthService for ServiceContext {
         let account = request.extensions().get::<Account>().cloned().unwrap_or_default();
         let early_end = self.open_streams.register_login(StreamClient::of(&request));
         let pb::AuthenticateRequest { name, password } = request.into_inner();
+        let password = SecretString::from(password);
         tokio::select! {
             biased;
             read = self.handle.read() => drop(read.map_err(refusal::status)?),
@@ -153,7 +155,8 @@ impl pb::AuthService for ServiceContext {
             let present =
                 self.handle.latest().auth.users().get(&asked.name).map(|it| it.hash.clone());
             let passwords = &self.info.authentication.passwords;
-            let hash = passwords.hash_unless_same(password, &present.unwrap_or_default()).await?;
+            let hash =
+                passwords.hash_unless_same(password.into(), &present.unwrap_or_default()).await?;
             asked.hashed_password = STANDARD.encode(hash);
         }
         let (header, _) =
@@ -271,11 +274,16 @@ impl ServiceContext {
     }
 
     async fn hash(&self, password: String) -> Result<String, Status> {
-        self.info.authentication.passwords.hash(password).await.map(|hash| STANDARD.encode(hash))
+        self.info
+            .authentication
+            .passwords
+            .hash(password.into())
+            .await
+            .map(|hash| STANDARD.encode(hash))
     }
 
     /// Verifies a password. Returns the auth revision at which it was right.
-    async fn check_password(&self, name: &str, password: &str) -> Result<u64, Status> {
+    async fn check_password(&self, name: &str, password: &SecretString) -> Result<u64, Status> {
         let refuse = |why: Denial| refusal::status(why.into());
         let auth = self.handle.latest().auth;
         if !auth.is_enabled() {
@@ -286,7 +294,7 @@ impl ServiceContext {
             return Err(refuse(Denial::PasswordNotWanted));
         }
         let passwords = &self.info.authentication.passwords;
-        if !passwords.matches_hash(password.to_owned(), &user.hash).await? {
+        if !passwords.matches_hash(password.clone(), &user.hash).await? {
             self.info.logger.info("invalid password", &[("user-name", name.into())]);
             return Err(refuse(Denial::WrongPassword));
         }
@@ -306,7 +314,7 @@ impl ServiceContext {
             }
             TokenKind::None => Err(refusal::status(Denial::WrongPassword.into())),
             TokenKind::Simple => match answer {
-                AuthReply::Token(token) => Ok(token),
+                AuthReply::Token(token) => Ok(token.expose_secret().to_owned()),
                 other => unexpected_auth_reply(&other),
             },
         }

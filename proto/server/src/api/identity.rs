@@ -17,13 +17,14 @@ use keel_core::{Index, Keys, Order, Refusal, View};
 use keel_host::tls::CommonName;
 use keel_wire::messages::refusal;
 use opentelemetry::KeyValue;
+use secrecy::{ExposeSecret, SecretString};
 use std::sync::Arc;
 use tonic::{Request, Status};
 
 /// A request's credentials, the trace span of the work for it, and its record for the audit log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallerIdentity {
-    token: Option<String>,
+    token: Option<SecretString>,
     _hold: Option<Arc<TokenHold>>,
     name: Option<CommonName>,
     pub(super) span: Span,
@@ -51,12 +52,13 @@ impl CallerIdentity {
     }
 
     fn bare_token(&self) -> Option<&str> {
-        self.token.as_deref().map(|token| token.strip_prefix("Bearer ").unwrap_or(token))
+        let token = self.token.as_ref()?.expose_secret();
+        Some(token.strip_prefix("Bearer ").unwrap_or(token))
     }
 
     /// The token, in the form in which a request to the leader forwards it.
     pub(super) fn authorization(&self) -> Option<HeaderValue> {
-        let mut value = HeaderValue::from_str(self.token.as_ref()?).ok()?;
+        let mut value = HeaderValue::from_str(self.token.as_ref()?.expose_secret()).ok()?;
         value.set_sensitive(true);
         Some(value)
     }
@@ -90,14 +92,14 @@ impl CallerIdentity {
 /// Keeps a simple token from expiring at this member.
 #[derive(Debug)]
 struct TokenHold {
-    token: String,
+    token: SecretString,
     handle: Handle,
     timing: Timing,
 }
 
 impl Drop for TokenHold {
     fn drop(&mut self) {
-        self.handle.tokens().release(self.timing.now(), &self.token);
+        self.handle.tokens().release(self.timing.now(), self.token.expose_secret());
     }
 }
 
@@ -105,8 +107,8 @@ pub(super) fn token_header(headers: &HeaderMap) -> Option<&HeaderValue> {
     headers.get("token").or_else(|| headers.get(AUTHORIZATION))
 }
 
-fn token_text(header: &HeaderValue) -> String {
-    String::from_utf8_lossy(header.as_bytes()).into_owned()
+fn token_text(header: &HeaderValue) -> SecretString {
+    String::from_utf8_lossy(header.as_bytes()).into_owned().into()
 }
 
 impl ServiceContext {
@@ -131,7 +133,7 @@ impl ServiceContext {
         };
         let (handle, timing) = (self.handle.clone(), self.info.timing.clone());
         handle.tokens().hold(timing.now(), token);
-        let hold = TokenHold { token: token.to_owned(), handle, timing };
+        let hold = TokenHold { token: token.into(), handle, timing };
         CallerIdentity { _hold: Some(Arc::new(hold)), ..shown }
     }
 

@@ -6,6 +6,7 @@
 use bcrypt::{HashParts, Version};
 use keel_core::Refusal;
 use keel_wire::messages::refusal;
+use secrecy::{ExposeSecret, SecretString};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tonic::Status;
@@ -55,14 +56,14 @@ impl Passwords {
     ///
     /// The password is longer than bcrypt supports, or the system has no free thread or no random
     /// bytes.
-    pub(crate) async fn hash(&self, password: String) -> Result<String, Status> {
-        if password.len() > PASSWORD_BYTES_MAX {
+    pub(crate) async fn hash(&self, password: SecretString) -> Result<String, Status> {
+        if password.expose_secret().len() > PASSWORD_BYTES_MAX {
             return Err(Status::unknown("bcrypt: password length exceeds 72 bytes"));
         }
         let (cost, salt) = (self.cost, self.secret()?);
-        let hash = move || bcrypt::hash_with_salt(password, cost, salt);
-        let parts =
-            self.run_on_thread(hash).await?.map_err(|error| Status::unknown(error.to_string()))?;
+        let hash = move || bcrypt::hash_with_salt(password.expose_secret(), cost, salt);
+        let refused = |_| Status::unknown("bcrypt: the password cannot be hashed");
+        let parts = self.run_on_thread(hash).await?.map_err(refused)?;
         Ok(parts.format_for_version(Version::TwoA))
     }
 
@@ -70,21 +71,26 @@ impl Passwords {
     /// Playbooks set every password on every run. A hash of less than today's cost is replaced.
     pub(crate) async fn hash_unless_same(
         &self,
-        password: String,
+        password: SecretString,
         present: &[u8],
     ) -> Result<String, Status> {
         let text = String::from_utf8_lossy(present);
-        let is_same = password.len() <= PASSWORD_BYTES_MAX
+        let is_same = password.expose_secret().len() <= PASSWORD_BYTES_MAX
             && text.parse().is_ok_and(|it: HashParts| it.get_cost() >= self.cost)
             && self.matches_hash(password.clone(), present).await?;
         if is_same { Ok(text.into_owned()) } else { self.hash(password).await }
     }
 
     /// Whether a password belongs to a hash.
-    pub(crate) async fn matches_hash(&self, password: String, hash: &[u8]) -> Result<bool, Status> {
+    pub(crate) async fn matches_hash(
+        &self,
+        password: SecretString,
+        hash: &[u8],
+    ) -> Result<bool, Status> {
         let Ok(hash) = String::from_utf8(hash.to_vec()) else { return Ok(false) };
         // An invalid hash belongs to no password.
-        self.run_on_thread(move || bcrypt::verify(password, &hash).unwrap_or(false)).await
+        self.run_on_thread(move || bcrypt::verify(password.expose_secret(), &hash).unwrap_or(false))
+            .await
     }
 
     /// The time since 1970.
@@ -174,7 +180,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_password_that_would_be_cut_is_refused() {
-        let refused = now(Passwords::new(4, INLINE_THREADS).hash("x".repeat(73)));
+        let refused = now(Passwords::new(4, INLINE_THREADS).hash("x".repeat(73).into()));
         let status = refused.expect_err("it is too long");
         assert_eq!(status.message(), "bcrypt: password length exceeds 72 bytes");
     }

@@ -153,7 +153,7 @@ impl Walk {
             Output::Leave => life.end = Some(ProcessEnd::Leave),
             Output::Token(change) => {
                 if let Token::Issued { token, .. } = &change {
-                    members.on_token_issued(at, token)?;
+                    members.on_token_issued(at, token.expose_secret())?;
                     env.count_reached(CoveragePoint::TokenIssued);
                 }
                 life.tokens.hear(clock, change);

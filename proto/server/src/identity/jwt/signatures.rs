@@ -11,9 +11,12 @@ use ring::hmac;
 use ring::rand::SystemRandom;
 use ring::signature::{self as sig, EcdsaKeyPair, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use rustls_pki_types::PrivateKeyDer;
+use secrecy::{ExposeSecret, SecretSlice};
 use std::panic::AssertUnwindSafe;
 
 const OTHER_KIND: &str = "it is another kind of key";
+/// In place of a library's error, which may quote the key.
+const UNREADABLE: &str = "it is damaged, or another kind of key";
 const UNKNOWN: &str = "auth: invalid auth signature method";
 const MISSING: &str = "auth: missing key data";
 
@@ -23,7 +26,7 @@ pub(super) struct TokenSigner {
     /// `None` if tokens are signed elsewhere.
     private: Option<SigningKey>,
     /// In PKCS #1 or as a point; for HMAC, the secret.
-    verifying_key: Vec<u8>,
+    verifying_key: SecretSlice<u8>,
 }
 
 impl TokenSigner {
@@ -53,7 +56,7 @@ impl TokenSigner {
         let (private, derived) = pair.map_err(|why| unfit("private", &why))?.unzip();
         let public = public.map(|key| method.read_public(key)).transpose();
         let public = public.map_err(|why| unfit("public", why))?;
-        let verifying_key = public.or(derived).ok_or(MISSING)?;
+        let verifying_key = public.or(derived).ok_or(MISSING)?.into();
         let signer = TokenSigner { method_name: name.to_owned(), private, verifying_key };
         if signer.private.is_some() && !signer.verify(b"", &signer.sign(b"").ok_or(MISSING)?) {
             return Err(String::from("auth: public and private keys don't match"));
@@ -86,7 +89,7 @@ impl TokenSigner {
     }
 
     pub(super) fn verify(&self, text: &[u8], signature: &[u8]) -> bool {
-        let key = self.verifying_key.as_slice();
+        let key = self.verifying_key.expose_secret();
         let algorithm: &'static dyn sig::VerificationAlgorithm = match self.method() {
             Method::Hmac(hash) => {
                 return hmac::verify(&hmac::Key::new(hash, key), text, signature).is_ok();
@@ -171,22 +174,22 @@ impl Method {
             Method::Ecdsa(algorithm, _) => {
                 let pkcs8 = token_keys::whole_curve_key(&der()?).ok_or(OTHER_KIND)?;
                 let pair = EcdsaKeyPair::from_pkcs8(algorithm, &pkcs8, &SystemRandom::new());
-                Ok(with_public_key(pair.map_err(reason)?, SigningKey::Ecdsa))
+                Ok(with_public_key(pair.or(Err(UNREADABLE))?, SigningKey::Ecdsa))
             }
             Method::P521 => {
                 let secret = match der()? {
                     PrivateKeyDer::Sec1(key) => {
-                        p521::SecretKey::from_sec1_der(key.secret_sec1_der()).map_err(reason)?
+                        p521::SecretKey::from_sec1_der(key.secret_sec1_der()).or(Err(UNREADABLE))?
                     }
-                    key => p521::SecretKey::from_pkcs8_der(key.secret_der()).map_err(reason)?,
+                    key => p521::SecretKey::from_pkcs8_der(key.secret_der()).or(Err(UNREADABLE))?,
                 };
                 let key =
-                    p521::ecdsa::SigningKey::from_bytes(&secret.to_bytes()).map_err(reason)?;
+                    p521::ecdsa::SigningKey::from_bytes(&secret.to_bytes()).or(Err(UNREADABLE))?;
                 Ok((SigningKey::P521(key), secret.public_key().to_sec1_bytes().to_vec()))
             }
             Method::Ed25519 => {
                 let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(der()?.secret_der());
-                Ok(with_public_key(pair.map_err(reason)?, SigningKey::Ed25519))
+                Ok(with_public_key(pair.or(Err(UNREADABLE))?, SigningKey::Ed25519))
             }
         }
     }
@@ -195,8 +198,4 @@ impl Method {
 fn with_public_key<P: KeyPair>(pair: P, kind: fn(P) -> SigningKey) -> (SigningKey, Vec<u8>) {
     let public = pair.public_key().as_ref().to_vec();
     (kind(pair), public)
-}
-
-fn reason(error: impl ToString) -> String {
-    error.to_string()
 }

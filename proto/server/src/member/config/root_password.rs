@@ -3,11 +3,11 @@
 use crate::identity::passwords::PASSWORD_BYTES_MAX;
 use keel_host::Logger;
 use keel_host::text::{invisible_end, without_marks};
-use std::fmt;
+use secrecy::{ExposeSecret, SecretString};
 
-/// A password that can be hashed. Its `Debug` output hides it.
-#[derive(Clone)]
-pub struct RootPassword(String);
+/// A password that can be hashed.
+#[derive(Clone, Debug)]
+pub struct RootPassword(SecretString);
 
 impl RootPassword {
     /// Checks a password.
@@ -23,7 +23,7 @@ impl RootPassword {
         } else if password.len() > PASSWORD_BYTES_MAX {
             Err(format!("the password must have at most {PASSWORD_BYTES_MAX} bytes"))
         } else {
-            Ok(RootPassword(password))
+            Ok(RootPassword(password.into()))
         }
     }
 
@@ -40,7 +40,7 @@ impl RootPassword {
 
     /// Warns if whoever reads the file would type another password. It stays as it is: it may be in use.
     pub(in crate::member) fn warn_of_invisible_end(&self, logger: &Logger) {
-        if let Some(end) = invisible_end(&self.0) {
+        if let Some(end) = invisible_end(self.expose()) {
             logger.warn(
                 "a space or an invisible character in --autopilot-root-password-file is part of \
                  the password; if it is a mistake, remove it and run `etcdctl user passwd root`",
@@ -50,12 +50,6 @@ impl RootPassword {
     }
 
     pub(in crate::member) fn expose(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for RootPassword {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("RootPassword").finish_non_exhaustive()
+        self.0.expose_secret()
     }
 }

@@ -30,7 +30,7 @@ pub fn request(from: pb::InternalRaftRequest) -> Result<Option<Request>, DecodeE
     } else if from.auth_status.is_some() {
         Request::Status
     } else if let Some(it) = from.authenticate {
-        Request::Authenticate { user: it.name, prefix: it.simple_token }
+        Request::Authenticate { user: it.name, prefix: it.simple_token.into() }
     } else if let Some(it) = from.auth_user_add {
         let no_password = it.options.is_some_and(|options| options.no_password);
         let hash = if no_password { None } else { hash(&it.password, &it.hashed_password)? };
