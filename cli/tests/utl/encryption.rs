@@ -4,9 +4,9 @@ use crate::archive::{archive_url, wait_for_revision};
 use age::secrecy::ExposeSecret;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use keel_testing::files::{self, temp_dir};
-use keel_testing::server::Server;
+use keel_testing::server::{Launch, Server};
 use keel_testing::tool::{ToolOutput, etcdutl};
-use keel_testing::{assert_contains, ours};
+use keel_testing::{assert_contains, ours, strs};
 use std::fs;
 use std::path::Path;
 
@@ -63,6 +63,52 @@ fn an_archive_is_read_with_its_secret_keys_also_after_they_change() {
     assert_lacks_key(server.ctl().run(&put_back), "is encrypted");
     server.ctl().ok(&[&put_back[..], &[&spare.1]].concat());
     assert_eq!(server.ctl().ok("get a --print-value-only"), "first secret\n");
+}
+
+#[test]
+fn no_clear_object_follows_encrypted_ones() {
+    const REFUSAL: &str = "is encrypted, and this member has no --archive-recipients";
+    let dir = temp_dir();
+    let dir = dir.path();
+    let (public, identity) = keygen(dir, "key");
+    let archive = [format!("--archive-url={}", archive_url(dir)), "--archive-interval=1s".into()];
+    let mut server = Server::start_with(&ours(), &strs(&archive));
+    let without_key = server.launch.clone();
+    let with_key = without_key.clone().with_flags(&[format!("--archive-recipients={public}")]);
+    let mut restart = |launch: &Launch, logged: &str| {
+        server.stop_cleanly();
+        server.launch = launch.clone();
+        server.respawn().ready_blocking();
+        server.ctl().ok("put a secret");
+        server.wait_for_log_blocking(logged);
+        server.stop_cleanly();
+    };
+    let objects = || contents(&dir.join("archive"));
+
+    // The checkpoint is clear, so only the label tells.
+    wait_for_revision(dir, 1, &[]);
+    restart(&with_key, "continuing the archive");
+    let before = objects();
+    restart(&without_key, REFUSAL);
+    assert!(objects() == before, "the archive has changed");
+    restart(&with_key, "continuing the archive");
+    wait_for_revision(dir, 4, &[&identity]);
+
+    // Versions up to 0.6.0 have left no label.
+    files::remove_dir_all(dir.join("archive"));
+    restart(&with_key, "archived a checkpoint");
+    files::remove_file(files::list(&dir.join("archive"))[0].join("labels/encrypted-age"));
+    restart(&without_key, REFUSAL);
+
+    // A restore gives the cluster another id.
+    let restored = Launch { dir: dir.join("restored"), ..without_key.clone() };
+    files::create_dir_all(&restored.dir);
+    let restored = restored.with_flags(&["--initial-cluster-token=restored"]);
+    restart(&restored, REFUSAL);
+    assert_all_objects_are_encrypted(dir);
+
+    let elsewhere = format!("--archive-url={}", archive_url(&dir.join("clear")));
+    restart(&without_key.with_flags(&[elsewhere]), "archived a checkpoint");
 }
 
 fn assert_all_objects_are_encrypted(dir: &Path) {

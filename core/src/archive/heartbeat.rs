@@ -6,6 +6,10 @@
 //! But their writers must not check its objects. So it is **masked**: it names an empty checkpoint beyond
 //! every entry, and at least one run after that. Such a writer finds nothing missing, cannot confirm the count of
 //! runs either, and takes a checkpoint of its own.
+//!
+//! Versions 0.4.0 to 0.6.0 archive logins with their tokens, and their tools would take such a run and its duplicate
+//! without them for a fork. They add one run to the count, and this version adds two. So neither confirms the other's
+//! heartbeat, and each takes a checkpoint in place of duplicates.
 
 use super::ArchiveFormat;
 use super::names::{CheckpointFolder, CheckpointSize, RunMark, numbers};
@@ -16,6 +20,8 @@ use core::fmt;
 
 /// The bit that a masked heartbeat sets in its checkpoint's index. Older versions parse no higher one.
 const INDEX_MASK: u64 = 1 << 62;
+/// What a masked heartbeat adds to its count of runs.
+const RUNS_MASK: u64 = 2;
 
 /// A checkpoint as a listing shows it while it is whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,7 +112,7 @@ impl Heartbeat {
         if format == ArchiveFormat::Compressed {
             self.checkpoint.folder.index.0 |= INDEX_MASK;
             self.checkpoint.size = CheckpointSize::default();
-            self.runs.count += 1;
+            self.runs.count += RUNS_MASK;
         }
         self
     }
@@ -118,7 +124,8 @@ impl Heartbeat {
         if self.format() == ArchiveFormat::Compressed {
             self.checkpoint.folder.index.0 &= !INDEX_MASK;
             self.checkpoint.size = CheckpointSize::UNKNOWN;
-            self.runs.count = self.runs.count.saturating_sub(1);
+            // The count of an earlier version has to come out wrong, also if that has no runs.
+            self.runs.count = self.runs.count.wrapping_sub(RUNS_MASK);
         }
         self
     }

@@ -25,6 +25,8 @@ pub enum ArchiveLabel {
     Peer(u64),
     /// The receipt of a restore from which it descends.
     Restored(NodeId),
+    /// A member has encrypted objects of it.
+    Encrypted,
 }
 
 impl ArchiveLabel {
@@ -76,6 +78,19 @@ impl ArchiveLabel {
         stored.iter().find_map(ArchiveLabel::name)
     }
 
+    /// Whether two clusters are of one deployment, as before and after a restore: they have the same name or, unless
+    /// both have a name, a peer URL in common.
+    #[must_use]
+    pub fn is_one_deployment(one: &BTreeSet<Self>, other: &BTreeSet<Self>) -> bool {
+        let is_named = |labels: &BTreeSet<Self>| labels.iter().any(|label| label.name().is_some());
+        let are_named = is_named(one) && is_named(other);
+        one.intersection(other).any(|common| match common {
+            ArchiveLabel::Name(_) => true,
+            ArchiveLabel::Peer(_) => !are_named,
+            ArchiveLabel::Url(_) | ArchiveLabel::Restored(_) | ArchiveLabel::Encrypted => false,
+        })
+    }
+
     fn parse(object: &str) -> Option<ArchiveLabel> {
         let (kind, value) = object.split_once('-')?;
         let number = u64::from_str_radix(value, 16).ok();
@@ -84,6 +99,7 @@ impl ArchiveLabel {
             "url" => ArchiveLabel::Url(number?),
             "peer" => ArchiveLabel::Peer(number?),
             "restored" => ArchiveLabel::Restored(NodeId(number?)),
+            "encrypted" => ArchiveLabel::Encrypted,
             _ => return None,
         };
         (label.to_string() == object).then_some(label)
@@ -97,6 +113,7 @@ impl fmt::Display for ArchiveLabel {
             ArchiveLabel::Url(digest) => write!(f, "url-{digest:x}"),
             ArchiveLabel::Peer(digest) => write!(f, "peer-{digest:x}"),
             ArchiveLabel::Restored(receipt) => write!(f, "restored-{receipt}"),
+            ArchiveLabel::Encrypted => f.write_str("encrypted-age"),
         }
     }
 }
@@ -144,12 +161,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_deployment_is_known_by_its_name_or_else_by_its_peers() {
+        let labels = |names: &str| names.split(' ').filter_map(ArchiveLabel::parse).collect();
+        for (one, other, is_one) in [
+            ("name-a peer-1", "name-a peer-2", true),
+            ("name-a peer-1", "name-b peer-1", false),
+            ("name-a peer-1", "peer-1 peer-2", true),
+            ("peer-1 url-5 encrypted-age", "peer-2 url-5 encrypted-age", false),
+        ] {
+            let found = ArchiveLabel::is_one_deployment(&labels(one), &labels(other));
+            assert_eq!(found, is_one, "{one} and {other}");
+        }
+    }
+
+    #[test]
     fn labels_keep_their_stored_names() {
         for (label, object) in [
             (ArchiveLabel::of_name("prod/my-etcd"), "name-prod=my-etcd"),
             (ArchiveLabel::of_peer("123456789"), "peer-995dc9bbdf1939fa"),
             (ArchiveLabel::of_url("123456789/"), "url-995dc9bbdf1939fa"),
             (ArchiveLabel::Restored(NodeId(17)), "restored-11"),
+            (ArchiveLabel::Encrypted, "encrypted-age"),
         ] {
             assert_eq!(ArchiveLabel::parse(object), Some(label));
         }

@@ -1,5 +1,6 @@
 //! The format of a log object, which holds a run of consecutive committed entries.
 
+pub(super) mod login;
 pub(super) mod merge;
 
 use super::names::{RunMark, RunName};
@@ -20,7 +21,7 @@ pub(super) const HEADER_BYTES: usize = 40;
 /// The size of the fields before an entry's data.
 const ENTRY_BYTES: usize = 24;
 
-/// Encodes consecutive entries, of which there is at least one, and names the object.
+/// Encodes consecutive entries, of which there is at least one, and names the object. Logins lose their tokens.
 #[must_use]
 pub fn encode_run(cluster: u64, entries: &[LoggedEntry]) -> (RunName, Bytes) {
     let first = entries.first().expect("a run has an entry").entry.index;
@@ -36,7 +37,7 @@ pub fn encode_run(cluster: u64, entries: &[LoggedEntry]) -> (RunName, Bytes) {
     out.extend_from_slice(&(entries.len() as u64).to_le_bytes());
     let mut name = RunName { first, last: first, mark: None, earliest: u64::MAX, latest: 0 };
     for LoggedEntry { time, entry } in entries {
-        let RawEntry { term, index, kind, bytes } = entry;
+        let RawEntry { term, index, kind, bytes } = &login::without_token(entry);
         let len = u32::try_from(bytes.len()).expect("an entry is below 4 GiB");
         out.extend_from_slice(&time.to_le_bytes());
         out.extend_from_slice(&term.0.to_le_bytes());

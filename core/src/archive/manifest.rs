@@ -1,13 +1,17 @@
 //! The manifest of an archived checkpoint: it is written after all pieces of the snapshot.
 
-use super::{ArchiveFormat, SnapshotInfo};
+use super::{ArchiveFormat, CheckpointObject, SnapshotInfo};
 use crate::storage::state::codec::FieldReader;
 use crate::storage::wal::checksum;
 use crate::types::{Index, Term};
+use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 const MAGIC: &[u8; 8] = b"keel.arc";
+/// The size of a manifest without pieces, and what each piece adds.
+const HEADER_BYTES: usize = 72;
+const PIECE_BYTES: usize = 8;
 
 /// Describes a snapshot, which is a database file of etcd's format cut into pieces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,12 +44,24 @@ impl ArchiveManifest {
         self.pieces.get(number).copied().is_some_and(fits)
     }
 
+    /// Whether the listing of a checkpoint shows it encrypted; `None` unless it is whole. A manifest is never
+    /// compressed, so only encryption changes its size.
+    #[must_use]
+    pub fn is_encrypted_in(listing: &[(String, u64)]) -> Option<bool> {
+        let objects =
+            listing.iter().filter_map(|(name, size)| Some((CheckpointObject::parse(name)?, *size)));
+        let (_, size) =
+            objects.clone().find(|(object, _)| *object == CheckpointObject::Manifest)?;
+        let clear = HEADER_BYTES + (objects.count() - 1) * PIECE_BYTES;
+        CheckpointObject::look_whole(listing).then_some(size > clear as u64)
+    }
+
     /// The formats differ only in the version, which keeps older programs from reading compressed pieces.
     pub(super) fn encode(&self, format: ArchiveFormat) -> Bytes {
         let version = format as u32;
         let SnapshotInfo { index, term, revision, compacted, hash, bytes } = self.snapshot;
         let count = u32::try_from(self.pieces.len()).expect("a snapshot has fewer pieces");
-        let mut out = Vec::with_capacity(72 + self.pieces.len() * 8);
+        let mut out = Vec::with_capacity(HEADER_BYTES + self.pieces.len() * PIECE_BYTES);
         out.extend_from_slice(MAGIC);
         out.extend_from_slice(&version.to_le_bytes());
         out.extend_from_slice(&[0; 4]);

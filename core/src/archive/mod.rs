@@ -50,6 +50,7 @@ pub(crate) use labels::digest;
 pub use labels::{ArchiveLabel, ArchiveOwner};
 #[doc(hidden)]
 pub use log_object::COMPRESSED_RUN_HEADER;
+pub use log_object::login::{is_same_command, without_token};
 pub use log_object::merge::RunMerge;
 pub use log_object::{decode_run, encode_run, run_before, run_with};
 pub use manifest::ArchiveManifest;

@@ -113,7 +113,8 @@ impl CheckpointFolder {
     }
 
     /// The folders among these names, oldest first.
-    pub(super) fn all(names: &[String]) -> Vec<CheckpointFolder> {
+    #[must_use]
+    pub fn all(names: &[String]) -> Vec<CheckpointFolder> {
         let mut folders: Vec<_> =
             names.iter().filter_map(|it| CheckpointFolder::parse(it)).collect();
         folders.sort_unstable();

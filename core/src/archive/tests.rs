@@ -142,11 +142,30 @@ fn a_heartbeat_of_format_2_is_masked() {
     let start = "fffffffd-18c00000009-104-103-8ecaead4";
     let parse = |rest| Heartbeat::parse(&[start, rest].join("-")).expect("a heartbeat");
     let plain = parse("3-200-2-8050_00000000000000ff-3-c8-18c00000001-1");
-    let masked = parse("4-200-0-0_40000000000000ff-3-c8-18c00000001-1");
+    let masked = parse("5-200-0-0_40000000000000ff-3-c8-18c00000001-1");
     for (format, stored) in [(ArchiveFormat::Plain, plain), (ArchiveFormat::Compressed, masked)] {
         assert_eq!((plain.stored_in(format), stored.format()), (stored, format));
         let Heartbeat { runs, checkpoint, .. } = stored.unmasked();
         assert_eq!((runs, checkpoint.folder), (plain.runs, plain.checkpoint.folder));
+    }
+    let of_0_6_0 = parse("4-200-0-0_40000000000000ff-3-c8-18c00000001-1");
+    assert_ne!(of_0_6_0.unmasked().runs, plain.runs, "its runs must get no duplicates");
+}
+
+#[test]
+fn a_listing_shows_whether_a_checkpoint_is_encrypted() {
+    // The size of the manifest, if there is one, and the number of pieces.
+    for (manifest, pieces, is_encrypted) in [
+        (Some(80), 1, Some(false)),
+        (Some(96), 3, Some(false)),
+        (Some(280), 1, Some(true)),
+        (Some(296), 3, Some(true)),
+        (None, 1, None),
+    ] {
+        let pieces = (0..pieces).map(|number| (CheckpointObject::Piece(number).to_string(), 9));
+        let manifest = manifest.map(|bytes| (CheckpointObject::Manifest.to_string(), bytes));
+        let listing = Vec::from_iter(pieces.chain(manifest));
+        assert_eq!(ArchiveManifest::is_encrypted_in(&listing), is_encrypted, "{listing:?}");
     }
 }
 

@@ -5,10 +5,12 @@ use crate::object_storage::{
     self, ObjectCreator, ObjectDeleter, ObjectListing, StorageUrl, reason,
 };
 use bytes::Bytes;
+use keel_core::archive::{ArchiveLabel, cluster_folder};
 use keel_host::Failure;
 use keel_host::tls::Connector;
 use object_store::path::Path;
 use object_store::{Error, GetOptions, ObjectStore, PutPayload};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 #[cfg(unix)]
@@ -101,6 +103,29 @@ impl ArchiveStore {
         let mut names: Vec<_> = names.map(str::to_owned).collect();
         names.sort_unstable();
         Ok(names)
+    }
+
+    /// The ids of the clusters that have a folder.
+    ///
+    /// # Errors
+    ///
+    /// The store's error.
+    pub async fn clusters(&self) -> Result<Vec<u64>, Failure> {
+        let names = self.folders("").await?;
+        let ids = names.iter().filter_map(|name| {
+            let id = u64::from_str_radix(name, 16).ok()?;
+            (cluster_folder(id).trim_end_matches('/') == name).then_some(id)
+        });
+        Ok(ids.collect())
+    }
+
+    /// The labels of a cluster.
+    ///
+    /// # Errors
+    ///
+    /// The store's error.
+    pub async fn labels(&self, cluster: u64) -> Result<BTreeSet<ArchiveLabel>, Failure> {
+        Ok(ArchiveLabel::all(&self.objects(&ArchiveLabel::folder(cluster), "", "").await?))
     }
 
     /// The names and sizes of the objects in a folder, sorted; between two texts if they are not empty.

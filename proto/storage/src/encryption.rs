@@ -2,11 +2,11 @@
 //! `age` tool decrypts any object.
 
 use crate::ArchiveStore;
-use age::secrecy::{ExposeSecret, SecretBox};
 use age::stream::StreamWriter;
 use age::{DecryptError, Decryptor, EncryptError, Encryptor, Identity, Recipient, pq, x25519};
 use bytes::Bytes;
 use keel_host::Failure;
+use secrecy::{ExposeSecret, SecretSlice};
 use std::fmt;
 use std::fs::File;
 use std::io::{self, BufRead, Read, Write};
@@ -51,6 +51,12 @@ impl ArchiveStore {
     pub fn with_recipients(mut self, recipients: Recipients) -> ArchiveStore {
         self.keys.recipients = Some(recipients);
         self
+    }
+
+    /// Whether new objects are encrypted.
+    #[must_use]
+    pub fn encrypts(&self) -> bool {
+        self.keys.recipients.is_some()
     }
 
     /// The same archive, with the secret keys for its objects.
@@ -364,7 +370,7 @@ fn read_keys<K>(
     let mut bytes = Vec::new();
     let limit = KEY_FILE_MAX as u64 + 1;
     let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes));
-    let bytes = SecretBox::<[u8]>::from(bytes);
+    let bytes = SecretSlice::from(bytes);
     if read.map_err(|error| refuse(&error.to_string()))? > KEY_FILE_MAX {
         return Err(refuse("it is larger than 1 MiB, too large for a key file"));
     }

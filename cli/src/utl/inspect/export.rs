@@ -2,13 +2,14 @@
 //!
 //! They begin with the first entry that is still there, even if a checkpoint made it obsolete long
 //! ago. If entries before it are gone, a snapshot comes first: etcd's tools read from the newest
-//! snapshot on.
+//! snapshot on. Logins lose their tokens, which may still be valid.
 
 use super::{InspectFormat, Page, RevisionArgs};
 use crate::utl::common::Common;
 use crate::utl::source::LogEntries;
 use crate::utl::to_etcd::{LogFiles, put};
 use clap::Args;
+use keel_core::archive::without_token;
 use keel_core::raft::Configuration;
 use keel_core::state::Checkpoint;
 use keel_core::{Index, Term, mvcc};
@@ -73,7 +74,7 @@ fn write(out: &Path, found: &LogEntries) -> io::Result<()> {
         put(&snap.join(name), &bytes)?;
     }
     for entry in &found.entries {
-        files.entry(entry)?;
+        files.entry(&without_token(entry))?;
     }
     files.writer.record(&WalRecord::State(found.hard));
     files.finish()

@@ -105,11 +105,7 @@ impl Catalog {
     /// The archives in a store, which may have none.
     #[doc(hidden)]
     pub async fn all_in(store: &ArchiveStore) -> Result<Vec<Catalog>, ExitError> {
-        let names = store.folders("").await?;
-        let ids = names.iter().filter_map(|name| {
-            let id = u64::from_str_radix(name, 16).ok()?;
-            (cluster_folder(id).trim_end_matches('/') == name).then_some(id)
-        });
+        let ids = store.clusters().await?.into_iter();
         Ok(ids.map(|cluster| Catalog { store: store.clone(), cluster }).collect())
     }
 
@@ -155,8 +151,7 @@ impl Catalog {
     /// What it says about its cluster.
     #[doc(hidden)]
     pub async fn labels(&self) -> Result<BTreeSet<ArchiveLabel>, ExitError> {
-        let folder = ArchiveLabel::folder(self.cluster);
-        Ok(ArchiveLabel::all(&self.store.objects(&folder, "", "").await?))
+        Ok(self.store.labels(self.cluster).await?)
     }
 
     /// Its lines, oldest first.

@@ -7,8 +7,11 @@ use crate::decryption::is_key_error;
 use crate::exit::ExitError;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use keel_core::Index;
-use keel_core::archive::{ArchiveLabel, CheckpointFolder, RunMark, Timeline, encode_run, run_with};
+use keel_core::archive::{
+    ArchiveLabel, CheckpointFolder, RunMark, Timeline, encode_run, is_same_command, run_with,
+};
 use keel_core::startup::{ArchivedCluster, ArchivedSpan};
+use keel_core::wal::LoggedEntry;
 use keel_host::Logger;
 use std::cmp::Reverse;
 use std::slice;
@@ -140,7 +143,7 @@ impl<'a> TimelineChoice<'a> {
         }
         match older.mark.zip(newer.first) {
             Some((mark, first)) if mark.index > first.index => {
-                self.catalog.holds(newer.line, mark).await
+                self.catalog.holds(newer.line, older.line, mark).await
             }
             _ => Ok(older.end - newer.line.begun <= CLOCK_SKEW),
         }
@@ -227,18 +230,30 @@ impl Catalog {
         })
     }
 
-    /// Whether the log of a line has a command.
-    async fn holds(&self, line: Timeline, mark: RunMark) -> Result<bool, ExitError> {
-        let runs = self.runs(line, mark.index, Some(mark.index)).await?;
+    /// Whether the log of a line has the command that an older line has marked.
+    async fn holds(
+        &self,
+        line: Timeline,
+        older: Timeline,
+        mark: RunMark,
+    ) -> Result<bool, ExitError> {
+        let Some(found) = self.entry(line, mark.index).await? else { return Ok(false) };
+        if encode_run(self.cluster, slice::from_ref(&found)).0.mark == Some(mark) {
+            return Ok(true);
+        }
+        // The mark of a login covers its token, which the archive lacks.
+        let marked = self.entry(older, mark.index).await?;
+        Ok(marked.is_some_and(|marked| is_same_command(&marked.entry, &found.entry)))
+    }
+
+    async fn entry(&self, line: Timeline, index: Index) -> Result<Option<LoggedEntry>, ExitError> {
+        let runs = self.runs(line, index, Some(index)).await?;
         let runs: Vec<_> = runs.into_iter().map(|(run, _)| run).collect();
-        let Some(run) = run_with(&runs, mark.index) else { return Ok(false) };
-        let entries = match self.run(line, run).await {
+        let Some(run) = run_with(&runs, index) else { return Ok(None) };
+        match self.run(line, run).await {
             // Another cluster may well have other keys.
-            Err(error) if is_key_error(&error) => return Ok(false),
-            entries => entries?,
-        };
-        let mark_of = |logged| encode_run(self.cluster, slice::from_ref(logged)).0.mark;
-        let found = entries.iter().find(|logged| logged.entry.index == mark.index);
-        Ok(found.and_then(mark_of) == Some(mark))
+            Err(error) if is_key_error(&error) => Ok(None),
+            entries => Ok(entries?.into_iter().find(|logged| logged.entry.index == index)),
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Joins the runs of a line into one sequence of entries. Runs of one cluster are equal where they overlap.
 //! If they differ, the line has a **fork**: a copy of the cluster has written to it, too.
 
-use super::command;
+use super::login::is_same_command;
 use crate::archive::timeline::fork::TimelineFork;
 use crate::storage::wal::LoggedEntry;
 use crate::types::Index;
@@ -28,7 +28,7 @@ impl RunMerge {
         let Some(first) = run.first().map(|it| it.entry.index) else { return };
         self.held.drain(..self.count_before(first));
         let mut both = self.held.iter().zip(&run);
-        let differs = both.find(|(one, other)| command(&one.entry) != command(&other.entry));
+        let differs = both.find(|(one, other)| !is_same_command(&one.entry, &other.entry));
         self.fork = differs.map(|(one, _)| one.entry.index).into_iter().chain(self.fork).min();
         let known = self.held.len();
         self.held.extend(run.into_iter().skip(known));

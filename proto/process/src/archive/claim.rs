@@ -13,7 +13,7 @@ pub(super) async fn claim(
     may_be_clone: impl Fn(&BTreeSet<ArchiveLabel>) -> bool,
 ) -> Result<(), Failure> {
     let folder = ArchiveLabel::folder(cluster);
-    let stored = ArchiveLabel::all(&store.objects(&folder, "", "").await?);
+    let stored = store.labels(cluster).await?;
     if let Some(rival) = ArchiveLabel::rival(labels, &stored) {
         return Err(Failure::new(format!(
             "this cluster's archive in {store} belongs to the deployment {rival}: give a copy another \

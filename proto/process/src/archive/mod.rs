@@ -7,6 +7,7 @@
 
 mod age;
 mod claim;
+mod clear_text;
 mod log;
 mod segments;
 mod snapshot;

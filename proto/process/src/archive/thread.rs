@@ -2,6 +2,7 @@
 
 use super::age::SharedAge;
 use super::claim::claim;
+use super::clear_text::allow_clear_text;
 use super::log::{ArchiveLog, RequestKind};
 use super::segments::SegmentDir;
 use super::snapshot::HeldSnapshot;
@@ -10,7 +11,7 @@ use crate::clock::executor;
 use keel_core::archive::{
     ArchiveLabel, ArchiveOptions, ArchivePlanner, ArchiveTask, SnapshotInfo, TaskResult,
 };
-use keel_core::{Index, Instant, NodeId, Order, Reply};
+use keel_core::{Index, Instant, NodeId, Order, Reply, Term};
 use keel_host::{Failure, Time};
 use keel_server::archive::{ArchiveParts, ArchiveWriter};
 use keel_storage::ArchiveStore;
@@ -71,6 +72,9 @@ struct ArchiveThread {
     rescues: bool,
     /// The labels of the last claim, and when the next one is due; `None` until one has succeeded.
     claimed: Option<(BTreeSet<ArchiveLabel>, Instant)>,
+    /// The term in which the archive was seen to be unencrypted, and whether it was this member's turn. When either
+    /// changes, another member may have encrypted meanwhile.
+    seen_clear: Option<(Term, bool)>,
 }
 
 impl ArchiveThread {
@@ -98,6 +102,7 @@ impl ArchiveThread {
             log,
             age,
             claimed: None,
+            seen_clear: None,
             rescues: false,
         }
     }
@@ -146,8 +151,11 @@ impl ArchiveThread {
         let writes = self.parts.turn.writes() && !self.rescues;
         let task = self.planner.poll(self.clock.now(), date, writes);
         let found = task.is_some();
-        if let Some(task) = task {
-            self.carry_out(task).await;
+        match task {
+            Some(task) => self.carry_out(task).await,
+            // It is another member's turn, which may encrypt at any time.
+            None if !writes => self.seen_clear = None,
+            None => {}
         }
         if !self.planner.reads_snapshot() {
             self.snapshot = HeldSnapshot::default();
@@ -227,6 +235,11 @@ impl ArchiveThread {
     async fn may_write(&mut self) -> bool {
         let (mut labels, now) = (self.parts.labels(), self.clock.now());
         labels.insert(ArchiveLabel::of_url(&self.store.to_string()));
+        if self.store.encrypts() {
+            labels.insert(ArchiveLabel::Encrypted);
+        } else if !self.may_write_clear_text(&labels).await {
+            return false;
+        }
         if self.claimed.as_ref().is_none_or(|(claimed, due)| *claimed != labels || now >= *due) {
             let claim = claim(&self.store, self.parts.cluster, &labels, |stored| {
                 self.parts.may_be_clone(stored)
@@ -238,6 +251,17 @@ impl ArchiveThread {
             }
         }
         self.claimed.is_some()
+    }
+
+    async fn may_write_clear_text(&mut self, labels: &BTreeSet<ArchiveLabel>) -> bool {
+        let turn = (self.parts.handle.status().term, self.parts.turn.writes());
+        if self.seen_clear != Some(turn) {
+            let allowed = allow_clear_text(&self.store, self.parts.cluster, labels);
+            let allowed = self.in_time(allowed).await;
+            let allowed = allowed.map_err(|why| self.failed(RequestKind::Write, &why.to_string()));
+            self.seen_clear = allowed.is_ok().then_some(turn);
+        }
+        self.seen_clear.is_some()
     }
 
     /// Lists objects up to their end, or until the rest can wait for another task.

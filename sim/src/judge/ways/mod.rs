@@ -16,6 +16,7 @@ mod tests;
 use crate::run::Violation;
 use compare::same_except_keys;
 pub use compare::same_state;
+use keel_core::archive::without_token;
 use keel_core::mvcc::Store;
 use keel_core::node::{EntryReplay, Restored, still};
 use keel_core::state::Checkpoint;
@@ -92,13 +93,14 @@ pub fn check(way: Way, sample: Sample<'_>) -> Result<(), Violation> {
     if sample.state.cluster.members.is_empty() {
         return Ok(());
     }
-    let checked = routes::send(way, sample).and_then(|boot| check_arrival(sample, boot));
+    let checked = routes::send(way, sample).and_then(|boot| check_arrival(way, sample, boot));
     let at = sample.state.index.0;
     checked.map_err(|why| Violation::new("ways", format!("the state at {at} by {way:?}: {why}")))
 }
 
-fn check_arrival(sample: Sample<'_>, boot: Boot) -> Result<(), String> {
-    if !boot.entries.iter().map(raw).eq(sample.following.iter().map(raw)) {
+fn check_arrival(way: Way, sample: Sample<'_>, boot: Boot) -> Result<(), String> {
+    let sent = |entry| if way == Way::Archive { without_token(&raw(entry)) } else { raw(entry) };
+    if !boot.entries.iter().map(raw).eq(sample.following.iter().map(sent)) {
         return Err(String::from("other entries follow it"));
     }
     let mut arrived = EntryReplay::new(boot.checkpoint.clone().ok_or("no state arrives")?);
