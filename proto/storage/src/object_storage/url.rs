@@ -88,7 +88,10 @@ impl StorageUrl {
             return Err(format!("the URL is empty: {FORMS}"));
         }
         let Some((scheme, rest)) = split_scheme(text) else {
-            return Err(format!("{:?} is not a URL: {FORMS}", without_credentials(text)));
+            return Err(match may_have_credentials(text) {
+                true => format!("the text is not a URL: {FORMS}, without credentials"),
+                false => format!("{text:?} is not a URL: {FORMS}"),
+            });
         };
         let provider = match scheme.to_ascii_lowercase().as_str() {
             "file" => return file_path(rest, windows).map(|path| StorageUrl::File(path.into())),
@@ -98,15 +101,17 @@ impl StorageUrl {
             _ => return Err(format!("{scheme}:// is not supported: {FORMS}")),
         };
         let (bucket, key) = rest.split_once('/').unwrap_or((rest, ""));
-        if bucket.contains('@') || key.contains('?') {
+        let is_in_name = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        let is_bucket = !bucket.is_empty() && bucket.chars().all(is_in_name);
+        // A secret key may have a slash, so its `@` may stand in what looks like the path.
+        if key.contains('?') || !is_bucket && may_have_credentials(rest) {
             let credentials = provider.credentials();
             return Err(format!(
                 "a {scheme}:// URL contains no credentials and no query: set {credentials}, and \
                  write %3F for a question mark"
             ));
         }
-        let is_in_name = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-        if bucket.is_empty() || !bucket.chars().all(is_in_name) {
+        if !is_bucket {
             return Err(format!(
                 "{bucket:?} in a {scheme}:// URL is not the name of a bucket: {FORMS}; a server's \
                  address belongs in a variable such as AWS_ENDPOINT"
@@ -140,10 +145,9 @@ fn split_scheme(text: &str) -> Option<(&str, &str)> {
     is_scheme.then_some((scheme, rest))
 }
 
-/// A text of unknown form: what could be a password stands before an `@` or in a query.
-fn without_credentials(text: &str) -> &str {
-    let text = text.split('?').next().unwrap_or_default();
-    text.rsplit('@').next().unwrap_or_default()
+/// A password may stand before an `@`, in a query, or in one of Azure's connection strings.
+fn may_have_credentials(text: &str) -> bool {
+    text.contains(['@', '?', '='])
 }
 
 fn decoded(text: &str) -> Result<String, String> {
@@ -168,6 +172,9 @@ fn file_path(rest: &str, windows: bool) -> Result<String, String> {
         "" if has_drive(&path[1..]) => Ok(path[1..].to_owned()),
         "" | "." | ".." => Ok(path),
         _ if has_drive(&path) => Ok(path),
+        _ if may_have_credentials(&path) => {
+            Err(String::from("a file:// URL has no host and no credentials: write file:///PATH"))
+        }
         "~" => Err(String::from("file://~ is not the home directory: write its whole path")),
         _ => Err(format!(
             "file://{path} names the host {first:?}: write file:///{path}, or file://./{path} for a \
@@ -218,7 +225,11 @@ mod tests {
         for (text, part) in [
             ("", "the URL is empty: use file:///PATH, s3://BUCKET/PATH"),
             ("/var/backups", "\"/var/backups\" is not a URL: use file:///PATH"),
-            ("user:hunter2@host/x?sig=hunter2", "\"host/x\" is not a URL"),
+            ("user:hunter2@host/x?sig=hunter2", "the text is not a URL"),
+            ("AccountName=a;AccountKey=hunter2", "the text is not a URL"),
+            ("s3://KEY:hunter2/more@bucket/x", "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"),
+            ("az://container?sig=hunter2", "set AZURE_STORAGE_ACCOUNT_NAME and"),
+            ("file://user:hunter2@host/x", "has no host and no credentials"),
             ("ftp://user:hunter2@host/x", "ftp:// is not supported: use file:///PATH"),
             ("s3://KEY:hunter2@bucket/x", "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"),
             ("az://container/x?sig=hunter2", "set AZURE_STORAGE_ACCOUNT_NAME and"),

@@ -31,7 +31,7 @@ pub(super) fn options<K: FromStr>(
     for (name, value) in set {
         // Others begin with the same letters, and mean something to other programs.
         let Ok(option) = name.to_ascii_lowercase().parse() else { continue };
-        let value = value.to_string_lossy();
+        let value = value.to_str().ok_or_else(|| Failure::new(format!("{name} is not UTF-8")))?;
         // A secret that was saved to a file ends with a line end, and an empty variable is none.
         let value = value.trim();
         if !value.is_empty() {
