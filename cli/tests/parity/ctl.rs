@@ -390,3 +390,42 @@ fn root_alone_learns_who_loads_a_server() {
     assert!(errors.contains("permission denied"), "{seen}");
     assert_eq!([&seen["clients"], &seen["prefixes"]], [&serde_json::json!([]); 2], "{seen}");
 }
+
+#[test]
+fn a_protection_that_would_have_no_effect_is_refused() {
+    let server = Server::start(&ours());
+    let key = "age1uj6dxpsvrwzaqwf02ffc2lcl7shu9406lm3j3lhhn2jvw79l6qkq2g80zr";
+    let save_to = |more: &str| format!("snapshot save a.db --recipient={key} {more}");
+    // A variable, a command, and its error; none if it succeeds.
+    for (variable, command, error) in [
+        ("ETCDCTL_RECIPIENT=age1x", "snapshot save a.db", "give --recipient on the command line"),
+        ("ETCDCTL_RECIPIENTS=age1x", "snapshot save a.db", "give --recipient on the command line"),
+        ("ETCDCTL_RECIPIENT=age1x", &save_to(""), ""),
+        ("ETCDCTL_RECIPIENT=age1x", "get a", ""),
+        ("ETCDCTL_API=3", "snapshot save a.db --recipient=", "--recipient is empty"),
+        ("ETCDCTL_API=3", &save_to("--recipient="), "--recipient is empty"),
+        ("ETCDCTL_API=3", "put-back a.db a --identity=", "flag needs an argument: --identity"),
+        ("ETCDCTL_CA_CERT=ca.pem", "get a", "rename it to ETCDCTL_CACERT"),
+        ("ETCDCTL_CA_CERT=", "get a", ""),
+        ("ETCDCTL_PASSWD=mine", "get a", "rename it to ETCDCTL_PASSWORD"),
+        ("ETCDCTL_PASSWD=mine", "get a --user=ann:mine", ""),
+        ("ETCDCTL_CA_FILE=ca.pem", "get a", ""),
+    ] {
+        let (name, value) = variable.split_once('=').expect("a variable");
+        let output = server.unhurried_ctl().env(name, value).run(command);
+        let is_expected =
+            output.status.success() == error.is_empty() && output.stderr.contains(error);
+        assert!(is_expected, "with {variable}: {output:?}");
+    }
+}
+
+#[test]
+fn a_transaction_with_a_byte_that_is_no_text_writes_no_other_key() {
+    let server = Server::start(&ours());
+    let txn = |lines: &[u8]| server.unhurried_ctl().run_with_input("txn", lines);
+    txn(b"\nput \"caf\xe9\" 1\n\n\n").says(3, r"write it as an escape like \xe9");
+    txn(b"mod(\"caf\xe9\") = \"0\"\n\nput a 1\n\n\n").says(3, "is not UTF-8");
+    txn(b"\nput \"caf\\xe9\" 1\n\n\n").ok();
+    let keys = server.unhurried_ctl().run(&["get", "", "--prefix", "--keys-only"]);
+    assert_eq!(keys.bytes, b"caf\xe9\n\n");
+}

@@ -8,11 +8,14 @@ mod candidates;
 mod completion;
 mod find;
 mod refusal;
+mod secrets;
 pub mod tools;
+mod unread;
 pub mod values;
 
 pub use completion::complete;
 pub use refusal::{mistake, usage};
+pub use unread::ToolVariables;
 
 use crate::exit::{self, ExitError};
 use clap::builder::{StyledStr, ValueParser};
@@ -24,6 +27,7 @@ use std::any::TypeId;
 use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
+use unread::WholeLine;
 
 /// Parses the process's command line.
 ///
@@ -55,7 +59,18 @@ pub fn commands_first(tool: &Command, words: &[OsString]) -> Vec<OsString> {
 fn matched<P: Parser>(found: &Found<'_>, words: &[OsString]) -> Result<(P, ArgMatches), ExitCode> {
     let matches = found.tool.clone().try_get_matches_from(words);
     let parsed = matches.and_then(|matches| Ok((P::from_arg_matches(&matches)?, matches)));
-    parsed.map_err(|error| refusal::report(found, &error))
+    let (args, matches) = parsed.map_err(|error| refusal::report(found, &error))?;
+    secrets::refuse_misplaced(found, innermost(&matches)).map_err(refused)?;
+    Ok((args, matches))
+}
+
+/// The matches of the command that runs.
+fn innermost(matches: &ArgMatches) -> &ArgMatches {
+    matches.subcommand().map_or(matches, |(_, inner)| innermost(inner))
+}
+
+fn refused(error: ExitError) -> ExitCode {
+    exit::exit_code("Error: ", Err(error))
 }
 
 /// The exit code of a tool that has ended; prints its error, and the command's usage where that
@@ -84,10 +99,10 @@ fn with_help(command: Command) -> Command {
 ///
 /// # Errors
 ///
-/// The exit code, as with [`parse`]. A variable in conflict with its flag is an error, too.
+/// The exit code, as with [`parse`]. A variable in conflict with its flag is an error, too, and so is
+/// one that nearly names a protecting flag.
 pub fn with_environment<P: Parser>(
-    prefix: &str,
-    known: &[&str],
+    variables: ToolVariables<'_>,
     matches: &ArgMatches,
 ) -> Result<(P, ArgMatches), ExitCode> {
     let tool = with_help(P::command());
@@ -95,11 +110,10 @@ pub fn with_environment<P: Parser>(
     let found = find(&tool, &typed);
     let mut words = found.ordered();
     let mut names = Vec::new();
-    let innermost = std::iter::successors(Some(matches), |outer| Some(outer.subcommand()?.1));
-    let matches = innermost.last().unwrap_or(matches);
+    let matches = innermost(matches);
     for arg in found.inherited() {
         let Some(flag) = arg.get_long() else { continue };
-        let name = variable(prefix, flag);
+        let name = variable(variables.prefix, flag);
         if let Some(value) = std::env::var_os(&name) {
             if matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine) {
                 let what = "conflicting environment variable is shadowed by corresponding \
@@ -115,8 +129,10 @@ pub fn with_environment<P: Parser>(
         }
         names.push(name);
     }
-    warn_of_unknown(prefix, &names, known);
-    matched(&found, &words)
+    let (args, matches) = matched(&found, &words)?;
+    let line = WholeLine { found: &found, words: &words, matches: innermost(&matches) };
+    variables.check_unread(&names, &line).map_err(refused)?;
+    Ok((args, matches))
 }
 
 /// The name of a flag's environment variable.
@@ -143,19 +159,6 @@ fn in_force(flag: &Arg, name: &str, value: OsString) -> Option<OsString> {
     }
     warning("environment variable is neither true nor false, and counts as false", name);
     Some("false".into())
-}
-
-fn warn_of_unknown(prefix: &str, names: &[String], known: &[&str]) {
-    for (name, value) in std::env::vars_os() {
-        let Some(name) = name.to_str().filter(|name| name.starts_with(&format!("{prefix}_")))
-        else {
-            continue;
-        };
-        if !names.iter().any(|one| one == name) && !known.contains(&name) {
-            let text = format!("{name}={}", value.to_string_lossy());
-            warning("unrecognized environment variable", &text);
-        }
-    }
 }
 
 fn warning(what: &str, variable: &str) {

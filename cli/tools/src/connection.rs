@@ -14,6 +14,17 @@ pub fn public_servers() -> Connector {
     Connector::new(Arc::new(ClientTls::new(None, Suites::default(), trust)))
 }
 
+/// Refuses an endpoint of the form `user:password@host`. etcd's client ignores those credentials, and prints them.
+pub fn refuse_credentials(endpoint: &str) -> Result<(), ExitError> {
+    let is_socket = endpoint.trim().starts_with("unix:") || endpoint.trim().starts_with("unixs:");
+    if endpoint.contains('@') && !is_socket {
+        return Err(ExitError::new(
+            "an endpoint takes no user and no password: remove what stands before its @",
+        ));
+    }
+    Ok(())
+}
+
 /// The address of a server.
 #[derive(Clone, Debug)]
 pub struct Address {
@@ -111,6 +122,7 @@ impl TlsSettings {
             (None, None) => (self.wanted, endpoint.trim_end_matches('/').into()),
             // A misspelt https must not send passwords in plaintext.
             (None, Some((scheme, _))) => {
+                refuse_credentials(endpoint)?;
                 let why = format!(
                     "{endpoint}: the scheme {scheme:?} is not supported: use http or https"
                 );

@@ -33,6 +33,29 @@ use std::fmt::Write as _;
 /// Prefix of the global flags' environment variables.
 pub(super) const PREFIX: &str = "ETCDCTL";
 
+/// The flags of TLS, authentication and encryption.
+pub(super) const PROTECTING: [&str; 16] = [
+    "auth-jwt-token",
+    "cacert",
+    "cert",
+    "dest-cacert",
+    "dest-cert",
+    "dest-insecure-transport",
+    "dest-key",
+    "dest-password",
+    "dest-user",
+    "identity",
+    "insecure-discovery",
+    "insecure-transport",
+    "key",
+    "password",
+    "recipient",
+    "user",
+];
+
+/// What `--debug` shows in place of a secret.
+const HIDDEN: &str = "<hidden>";
+
 /// A command line client for etcd and keel
 #[derive(Debug, Parser)]
 #[command(
@@ -191,7 +214,7 @@ pub(super) fn options() -> String {
     text
 }
 
-/// The values of the global flags, one variable per line.
+/// The values of the global flags, one variable per line, without secrets.
 pub(super) fn settings(matches: &clap::ArgMatches) -> String {
     let mut text = String::new();
     for arg in global(&tree()) {
@@ -202,6 +225,11 @@ pub(super) fn settings(matches: &clap::ArgMatches) -> String {
             ("endpoints", list) => format!("[{list}]"),
             // Only short commands have a default timeout.
             ("command-timeout", value) if value.is_empty() => format!("{LIMIT:?}"),
+            ("auth-jwt-token" | "password", secret) if !secret.is_empty() => HIDDEN.to_owned(),
+            ("user", user) => match user.split_once(':') {
+                Some((name, _)) => format!("{name}:{HIDDEN}"),
+                None => user,
+            },
             (_, value) => value,
         };
         let name = command_line::variable(PREFIX, flag);

@@ -9,6 +9,7 @@ use keel_tools::command_line;
 use keel_tools::connection::TlsFlags;
 use keel_tools::exit::ExitError;
 use keel_tools::formats::NO_FORM;
+use secrecy::{ExposeSecret, SecretString};
 use std::ffi::OsStr;
 use std::time::Duration;
 
@@ -70,13 +71,13 @@ pub(crate) struct Global {
     cacert: Option<String>,
     /// JWT for authentication, instead of a user name and password
     #[arg(long, global = true, hide = true)]
-    auth_jwt_token: Option<String>,
+    auth_jwt_token: Option<SecretString>,
     /// User for authentication, as username or username:password; prompts for a missing password
     #[arg(long, global = true, hide = true)]
-    user: Option<String>,
+    user: Option<SecretString>,
     /// Password for authentication; the user name may then contain colons
     #[arg(long, global = true, hide = true)]
-    password: Option<String>,
+    password: Option<SecretString>,
     /// Domain whose DNS SRV records name the endpoints
     #[arg(short = 'd', long, global = true, hide = true)]
     discovery_srv: Option<String>,
@@ -125,9 +126,9 @@ impl Global {
 
     /// How the client authenticates.
     pub(crate) fn identity(&self) -> Result<Identity, ExitError> {
-        match self.auth_jwt_token.as_deref() {
+        match self.auth_jwt_token.as_ref().map(ExposeSecret::expose_secret) {
             None | Some("") => {
-                Ok(Identity::user(self.user.as_deref(), self.password.as_deref(), "Password: "))
+                Ok(Identity::user(self.user.as_ref(), self.password.as_ref(), "Password: "))
             }
             Some(token) => Identity::token(token),
         }

@@ -10,6 +10,7 @@ use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::{API_VERSION, OBSERVER_HEADER};
 use pb::auth_client::AuthClient;
+use secrecy::{ExposeSecret, SecretString};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -31,7 +32,7 @@ pub(super) enum Identity {
 #[derive(Debug)]
 pub(super) struct Credentials {
     pub(super) name: String,
-    password: OnceLock<String>,
+    password: OnceLock<SecretString>,
     /// Prompt for the password if none was given.
     prompt: &'static str,
 }
@@ -40,10 +41,11 @@ impl Identity {
     /// The user from two flags: `name[:password]`, and a password. With the second flag the name
     /// may contain colons.
     pub(super) fn user(
-        user: Option<&str>,
-        password: Option<&str>,
+        user: Option<&SecretString>,
+        password: Option<&SecretString>,
         prompt: &'static str,
     ) -> Identity {
+        let [user, password] = [user, password].map(|flag| flag.map(ExposeSecret::expose_secret));
         let Some(user) = user.filter(|user| !user.is_empty()) else { return Identity::Nobody };
         let (name, password) = match password.filter(|password| !password.is_empty()) {
             Some(password) => (user, Some(password)),
@@ -52,31 +54,37 @@ impl Identity {
                 None => (user, None),
             },
         };
-        let password = password.map(|password| OnceLock::from(password.to_owned()));
+        let password = password.map(|password| OnceLock::from(SecretString::from(password)));
         let (name, password) = (name.to_owned(), password.unwrap_or_default());
         Identity::User(Arc::new(Credentials { name, password, prompt }))
     }
 
     /// The holder of a token.
     pub(super) fn token(token: &str) -> Result<Identity, ExitError> {
-        let token = HeaderValue::from_str(token);
-        let failed = |_| ExitError::new("--auth-jwt-token contains invalid characters");
-        token.map(Identity::Token).map_err(failed)
+        let failed = || ExitError::new("--auth-jwt-token contains invalid characters");
+        token_header(token).map(Identity::Token).ok_or_else(failed)
     }
 }
 
+/// A token as a header that cannot be printed.
+fn token_header(token: &str) -> Option<HeaderValue> {
+    let mut header = HeaderValue::from_str(token).ok()?;
+    header.set_sensitive(true);
+    Some(header)
+}
+
 impl Credentials {
-    /// The login request; prompts for a missing password. As in etcd there is no login with an
+    /// The name and the password; prompts for a missing password. As in etcd there is no login with an
     /// empty name or password.
-    fn login(&self) -> Result<Option<pb::AuthenticateRequest>, ExitError> {
+    fn login(&self) -> Result<Option<(String, SecretString)>, ExitError> {
         if self.password.get().is_none() {
             let typed = password::ask(self.prompt)?;
             self.password.get_or_init(|| typed);
         }
         let (name, password) = (self.name.clone(), self.password.get().cloned());
         let password = password.unwrap_or_default();
-        let whole = !name.is_empty() && !password.is_empty();
-        Ok(whole.then_some(pb::AuthenticateRequest { name, password }))
+        let whole = !name.is_empty() && !password.expose_secret().is_empty();
+        Ok(whole.then_some((name, password)))
     }
 }
 
@@ -84,8 +92,8 @@ impl Credentials {
 #[derive(Clone, Debug)]
 pub(super) struct AuthenticatedChannel {
     channel: FailoverChannel,
-    /// The request that gets a new token.
-    login: Option<pb::AuthenticateRequest>,
+    /// The name and the password that get a new token.
+    login: Option<(String, SecretString)>,
     /// `None` while the server needs no token.
     token: Arc<Mutex<Option<HeaderValue>>>,
     /// Whether calls have the [`OBSERVER_HEADER`].
@@ -149,11 +157,12 @@ impl AuthenticatedChannel {
 
     /// Gets a new token for the password.
     async fn renew(&self) -> Result<(), Status> {
-        let Some(login) = self.login.clone() else { return Ok(()) };
+        let Some((name, password)) = self.login.clone() else { return Ok(()) };
+        let login = pb::AuthenticateRequest { name, password: password.expose_secret().into() };
         let token = match AuthClient::new(self.channel.clone()).authenticate(login).await {
             Ok(answer) => {
-                let token = HeaderValue::try_from(answer.into_inner().token);
-                Some(token.map_err(|error| Status::internal(error.to_string()))?)
+                let invalid = || Status::internal("the server's token contains invalid characters");
+                Some(token_header(&answer.into_inner().token).ok_or_else(invalid)?)
             }
             Err(status) if status.message() == NOT_ENABLED => None,
             Err(status) => return Err(status),

@@ -57,6 +57,7 @@ use clap::ValueEnum;
 use client::CtlClient;
 use global::Global;
 use keel_cli::utl::MovedCommand;
+use keel_tools::command_line::ToolVariables;
 use keel_tools::exit::ExitError;
 use keel_tools::listing::JsonBytes;
 use keel_tools::{command_line, stdout};
@@ -108,8 +109,9 @@ fn remote(matches: &clap::ArgMatches) -> ExitCode {
     if let Err(failure) = keel_host::signals::exit_on_signals() {
         return command_line::exit_code(tree, Err(failure.into()));
     }
-    let known = &[&watch::WATCH_KEYS[..], &autopilot::PEER_VARIABLES].concat();
-    match command_line::with_environment::<CtlArgs>(args::PREFIX, known, matches) {
+    let others = &[&watch::WATCH_KEYS[..], &autopilot::PEER_VARIABLES].concat();
+    let variables = ToolVariables { prefix: args::PREFIX, others, protecting: &args::PROTECTING };
+    match command_line::with_environment::<CtlArgs>(variables, matches) {
         Ok((args, matches)) => {
             if args.global.debug {
                 eprint!("{}", args::settings(&matches));

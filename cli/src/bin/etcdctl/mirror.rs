@@ -6,11 +6,12 @@ use super::login::Identity;
 use super::watch::COMPACTED;
 use super::watcher::Watcher;
 use clap::Args as ClapArgs;
-use keel_tools::connection::TlsFlags;
+use keel_tools::connection::{TlsFlags, refuse_credentials};
 use keel_tools::exit::ExitError;
 use keel_tools::progress;
 use keel_tools::stdout::say;
 use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
+use secrecy::SecretString;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::slice;
@@ -51,10 +52,10 @@ pub(crate) struct Mirror {
     dest_insecure_transport: bool,
     /// User for the destination cluster, as username or username:password; prompts for a missing password
     #[arg(long)]
-    dest_user: Option<String>,
+    dest_user: Option<SecretString>,
     /// Password for the destination cluster; the user name may then contain colons
     #[arg(long)]
-    dest_password: Option<String>,
+    dest_password: Option<SecretString>,
 }
 
 /// How often the number of copied keys is printed.
@@ -66,12 +67,13 @@ pub(super) async fn run(client: &CtlClient, mirror: Mirror) -> Result<(), ExitEr
     let [destination] = mirror.words.as_slice() else {
         return Err(ExitError::arguments("make-mirror takes one destination argument"));
     };
+    refuse_credentials(destination)?;
     if mirror.no_dest_prefix && !mirror.dest_prefix.is_empty() {
         return Err(ExitError::arguments(
             "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one",
         ));
     }
-    let (user, password) = (mirror.dest_user.as_deref(), mirror.dest_password.as_deref());
+    let (user, password) = (mirror.dest_user.as_ref(), mirror.dest_password.as_ref());
     let identity = Identity::user(user, password, "Destination Password: ");
     let tls = TlsFlags {
         cert: mirror.dest_cert.as_deref(),

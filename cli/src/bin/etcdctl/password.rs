@@ -5,12 +5,13 @@ use keel_tools::exit::ExitError;
 use keel_tools::{go_errors, stdout};
 #[cfg(unix)]
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
+use secrecy::{ExposeSecret, SecretString};
 use std::fs::File;
 use std::io::{self, Read};
 
 /// Prompts for a password.
 #[cfg(unix)]
-pub(super) fn ask(prompt: &str) -> Result<String, ExitError> {
+pub(super) fn ask(prompt: &str) -> Result<SecretString, ExitError> {
     // Before the prompt: the response may come at once.
     let hidden = Hidden::typing();
     stdout::print(prompt.as_bytes())?;
@@ -23,7 +24,7 @@ pub(super) fn ask(prompt: &str) -> Result<String, ExitError> {
 
 /// Prompts for a password.
 #[cfg(windows)]
-pub(super) fn ask(prompt: &str) -> Result<String, ExitError> {
+pub(super) fn ask(prompt: &str) -> Result<SecretString, ExitError> {
     stdout::print(prompt.as_bytes())?;
     let line = match io::IsTerminal::is_terminal(&io::stdin()) {
         true => rpassword::read_password().map_err(|error| unread(&error)),
@@ -33,33 +34,34 @@ pub(super) fn ask(prompt: &str) -> Result<String, ExitError> {
 }
 
 /// Prompts for a user's new password, twice.
-pub(super) fn ask_for_new(name: &str) -> Result<String, ExitError> {
+pub(super) fn ask_for_new(name: &str) -> Result<SecretString, ExitError> {
     let ask = |prompt: String| {
         ask(&prompt).map_err(|failed| failed.behind("failed to ask password").with_code(128))
     };
     let password = ask(format!("Password of {name}: "))?;
-    if password.is_empty() {
+    if password.expose_secret().is_empty() {
         return Err(ExitError::arguments("empty password"));
     }
-    if ask(format!("Type password of {name} again for confirmation: "))? != password {
+    let again = ask(format!("Type password of {name} again for confirmation: "))?;
+    if again.expose_secret() != password.expose_secret() {
         return Err(ExitError::arguments("given passwords are different"));
     }
     Ok(password)
 }
 
 /// Reads a password without a prompt. As at the prompt, it may have spaces inside.
-pub(super) fn read() -> Result<String, ExitError> {
+pub(super) fn read() -> Result<SecretString, ExitError> {
     Ok(password_in(&line()?))
 }
 
 /// A line without white space at its ends. Other invisible characters stay, as in etcd, such as the
 /// byte-order mark of a file.
-fn password_in(line: &str) -> String {
+fn password_in(line: &str) -> SecretString {
     let password = line.trim();
     if let Some(end) = invisible_end(password) {
         eprintln!("Warning: an invisible character at the {end} of the password is part of it.");
     }
-    password.to_owned()
+    password.into()
 }
 
 /// Reads a line and not a byte more: what follows may be a value, or another program's input.

@@ -65,6 +65,11 @@ pub(super) async fn run(
         return Err(ExitError::arguments("snapshot save expects one argument <filename>"));
     };
     let to = SnapshotLocation::parse(to)?;
+    if recipient.iter().any(|list| list.trim().is_empty()) {
+        return Err(ExitError::arguments(
+            "--recipient is empty: name a public key or a file of them",
+        ));
+    }
     let recipients = (!recipient.is_empty()).then(|| Recipients::parse(&recipient.join(",")));
     let recipients = recipients
         .transpose()

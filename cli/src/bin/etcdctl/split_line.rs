@@ -30,28 +30,18 @@ fn without_quotes(word: &[u8]) -> Result<Vec<u8>, ExitError> {
     match word {
         [b'\'', inside @ .., b'\''] => Ok(inside.to_vec()),
         [b'"', ..] => {
-            let string = quoted(&as_text(word)).map(|(string, _)| string);
+            let string = quoted(as_text(word)?).map(|(string, _)| string);
             string.ok_or_else(|| ExitError::input("invalid syntax"))
         }
         _ => Ok(word.to_vec()),
     }
 }
 
-/// Bytes as Go scans them for strings: each byte that is not UTF-8 becomes U+FFFD. Keys that etcd's
-/// tool has written in this way must still be found, so there is only a warning.
-pub(super) fn as_text(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        text += chunk.valid();
-        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
-    }
-    if text.as_bytes() != bytes {
-        eprintln!(
-            "Warning: bytes that are not UTF-8 are replaced in {text}. To keep one, write it as \
-             an escape like \\xe9."
-        );
-    }
-    text
+/// Bytes in which strings are scanned. etcd's tool replaces each byte that is not UTF-8, and so names another key.
+pub(super) fn as_text(bytes: &[u8]) -> Result<&str, ExitError> {
+    let why =
+        r"a byte in double quotes or in a compare is not UTF-8: write it as an escape like \xe9";
+    str::from_utf8(bytes).map_err(|_| ExitError::input(why))
 }
 
 /// A word as an argument, which may hold any bytes.

@@ -40,7 +40,7 @@ pub(super) async fn run(client: &CtlClient, output: Output, txn: Txn) -> Result<
     let mut lines = InputLines::default();
     let ask = |title| if txn.interactive { say(format_args!("{title}:")) } else { Ok(()) };
     ask("compares")?;
-    let compare = part(&mut lines, |line| compare(&as_text(line)))?;
+    let compare = part(&mut lines, |line| compare(as_text(line)?))?;
     ask("success requests (get, put, del)")?;
     let success = part(&mut lines, op)?;
     ask("failure requests (get, put, del)")?;

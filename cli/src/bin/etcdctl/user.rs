@@ -9,6 +9,7 @@ use keel_tools::exit::ExitError;
 use keel_tools::stdout::print;
 use keel_wire::messages::pb::authpb::UserAddOptions;
 use keel_wire::messages::pb::etcdserverpb as pb;
+use secrecy::{ExposeSecret, SecretString};
 
 const USER_EXISTS: &str = "etcdserver: user name already exists";
 
@@ -59,13 +60,13 @@ pub(crate) enum User {
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Add {
     /// Name of the user, or name:password
-    words: Vec<String>,
+    words: Vec<SecretString>,
     /// Prompt for the password; if false, it is read from standard input
     #[arg(long, default_value = "true")]
     interactive: bool,
     /// Password of the new user; the name may then contain colons
     #[arg(long, default_value = "")]
-    new_user_password: String,
+    new_user_password: SecretString,
     /// Create a user without a password, who authenticates with a certificate only
     #[arg(long)]
     no_password: bool,
@@ -91,7 +92,7 @@ pub(super) async fn run(
 }
 
 /// The only argument, a user's name.
-fn name_of<'a>(words: &'a [String], command: &str) -> Result<&'a String, ExitError> {
+fn name_of<'a, T>(words: &'a [T], command: &str) -> Result<&'a T, ExitError> {
     let [name] = words else {
         let line = format!("user {command} command requires user name as its argument");
         return Err(ExitError::arguments(line));
@@ -100,10 +101,10 @@ fn name_of<'a>(words: &'a [String], command: &str) -> Result<&'a String, ExitErr
 }
 
 async fn add(client: &CtlClient, output: Output, user: &Add) -> Result<(), ExitError> {
-    let (name, password) = name_and_password(name_of(&user.words, "add")?, user)?;
+    let (name, password) = name_and_password(name_of(&user.words, "add")?.expose_secret(), user)?;
     let request = pb::AuthUserAddRequest {
         name: name.clone(),
-        password,
+        password: password.expose_secret().into(),
         options: Some(UserAddOptions { no_password: user.no_password }),
         hashed_password: String::new(),
     };
@@ -115,22 +116,22 @@ async fn add(client: &CtlClient, output: Output, user: &Add) -> Result<(), ExitE
     Ok(())
 }
 
-fn name_and_password(word: &str, user: &Add) -> Result<(String, String), ExitError> {
+fn name_and_password(word: &str, user: &Add) -> Result<(String, SecretString), ExitError> {
     let whole = |password| Ok((word.to_owned(), password));
     if user.no_password {
-        return whole(String::new());
+        return whole(SecretString::default());
     }
-    if !user.new_user_password.is_empty() {
+    if !user.new_user_password.expose_secret().is_empty() {
         return whole(user.new_user_password.clone());
     }
     match word.split_once(':') {
         Some(("", _)) => Err(ExitError::arguments("empty user name is not allowed")),
-        Some((name, password)) => Ok((name.to_owned(), password.to_owned())),
+        Some((name, password)) => Ok((name.to_owned(), password.into())),
         None => whole(new_password(word, user.interactive)?),
     }
 }
 
-fn new_password(name: &str, interactive: bool) -> Result<String, ExitError> {
+fn new_password(name: &str, interactive: bool) -> Result<SecretString, ExitError> {
     if interactive { password::ask_for_new(name) } else { password::read() }
 }
 
@@ -191,7 +192,7 @@ async fn passwd(
     interactive: bool,
 ) -> Result<(), ExitError> {
     let name = name_of(words, "passwd")?.clone();
-    let password = new_password(&name, interactive)?;
+    let password = new_password(&name, interactive)?.expose_secret().into();
     let request =
         pb::AuthUserChangePasswordRequest { name, password, hashed_password: String::new() };
     let changed = client.auth().await?.user_change_password(request).await?.into_inner();

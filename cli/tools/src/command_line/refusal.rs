@@ -184,7 +184,7 @@ fn unknown_command(found: &Found<'_>, word: &str, elsewhere: Option<String>) -> 
 }
 
 /// The Levenshtein distance of two words.
-fn distance(one: &str, other: &str) -> usize {
+pub(super) fn distance(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().collect();
     let mut row: Vec<usize> = (0..=other.len()).collect();
     for (at, c) in one.chars().enumerate() {

@@ -15,6 +15,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use keel_tools::exit::ExitError;
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
+use secrecy::{ExposeSecret, SecretString};
 use serde_json::{Value, json};
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -55,16 +56,16 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// What all connections share.
 pub(super) struct Console {
-    pub(super) secret: String,
+    pub(super) secret: SecretString,
     pub(super) api: Api,
 }
 
 /// 32 random bytes as text.
-pub(super) fn secret() -> Result<String, ExitError> {
+pub(super) fn secret() -> Result<SecretString, ExitError> {
     let mut bytes = [0; 32];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.map_err(|_| ExitError::new("the system has no random numbers"))?;
-    Ok(URL_SAFE_NO_PAD.encode(bytes))
+    Ok(URL_SAFE_NO_PAD.encode(bytes).into())
 }
 
 /// Serves connections for ever.
@@ -87,7 +88,9 @@ pub(super) async fn serve(listener: TcpListener, console: Rc<Console>) -> Result
 
 async fn answer(console: &Console, request: Request<Incoming>) -> Response<Full<Bytes>> {
     let path = request.uri().path().to_owned();
-    if let Some(refusal) = refusal(request.method(), &path, request.headers(), &console.secret) {
+    if let Some(refusal) =
+        refusal(request.method(), &path, request.headers(), console.secret.expose_secret())
+    {
         return refusal.response();
     }
     if let Some((_, kind, text)) = FILES.iter().find(|(file, ..)| *file == path) {

@@ -23,6 +23,7 @@ use clap::Args as ClapArgs;
 use http::{Console, secret};
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::say;
+use secrecy::ExposeSecret;
 use std::net::Ipv4Addr;
 use std::rc::Rc;
 use tokio::net::TcpListener;
@@ -53,7 +54,7 @@ pub(super) async fn run(client: CtlClient, args: ConsoleArgs) -> Result<(), Exit
         listener.map_err(|error| ExitError::from(error).behind("cannot serve the console"))?;
     let address = listener.local_addr()?;
     let console = Console { secret: secret()?, api: Api::new(client, args.read_only) };
-    say(format!("http://{address}/#{}", console.secret))?;
+    say(format!("http://{address}/#{}", console.secret.expose_secret()))?;
     eprintln!(
         "Open this address in a browser on this machine. Whoever has it acts with your permissions."
     );

@@ -40,6 +40,24 @@ const DIFFERENCES: &[Difference] = &[
         },
     },
     Difference {
+        sentence: "In `txn` and `watch -i`, a byte that is not UTF-8",
+        example: ("watch -i", b"watch \"caf\xe9\"\nwatch b --rev=424242\n"),
+        explains: |trial| {
+            trial.keel.says(&["write it as an escape"])
+                && str::from_utf8(&trial.input.stdin).is_err()
+        },
+    },
+    Difference {
+        sentence: "A protecting variable that is nearly right",
+        example: ("ETCDCTL_PASSWD=secret get a", b""),
+        explains: |trial| trial.keel.refuses(1, "has no effect: rename it"),
+    },
+    Difference {
+        sentence: "An endpoint takes no user and no password",
+        example: ("get a --endpoints=http://ann:secret@$SERVER", b""),
+        explains: |trial| trial.keel.refuses(1, "before its @") && trial.has_word("@"),
+    },
+    Difference {
         sentence: "A peer URL needs a port",
         example: ("member add b --peer-urls=http://a:", b""),
         explains: |it| it.keel.refuses(1, "host:port") && it.has_word("http://a:"),
