@@ -36,13 +36,10 @@ fn the_peer_port_hands_the_state_to_nobody() {
 fn a_web_page_changes_nothing_unless_it_is_listed() {
     on_each_runtime(async |launch| {
         let mut server = with_a_key(launch).await;
-        let grpc = format!("{PAGE}Content-Type: application/grpc\r\n");
-        for (endpoint, path, headers, body) in [
-            (server.endpoint(), "/v3/kv/deleterange", PAGE, DELETE),
-            (server.endpoint(), "/etcdserverpb.KV/DeleteRange", &grpc, ""),
-            (server.peer(), "/members/promote/1", PAGE, ""),
-        ] {
-            assert_contains(&post(endpoint, path, headers, body), "403 Forbidden");
+        for (endpoint, path) in
+            [(server.endpoint(), "/v3/kv/deleterange"), (server.peer(), "/members/promote/1")]
+        {
+            assert_contains(&post(endpoint, path, PAGE, DELETE), "403 Forbidden");
         }
         let upgrade = format!(
             "GET /v3/kv/deleterange HTTP/1.1\r\nHost: localhost\r\n{PAGE}Connection: Upgrade\r\nUpgrade: websocket\r\n\

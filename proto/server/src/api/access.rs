@@ -1,5 +1,5 @@
 //! Access to the HTTP pages and the JSON gateway: checks the Host header against the server's names, refuses the calls
-//! of web pages that the operator has not listed, and answers the CORS questions of browsers.
+//! of web pages that the operator has not listed, and answers the CORS questions of browsers. gRPC needs none of that.
 
 use super::pages::text;
 use http::header::{

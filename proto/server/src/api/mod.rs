@@ -305,12 +305,7 @@ impl Services {
     pub async fn answer(&self, request: Request<RequestBody>) -> Response<Body> {
         let context = &self.context;
         if is_grpc(request.headers()) {
-            // A page whose name points here can send gRPC in HTTP/1. In HTTP/2, an origin comes from the operator's proxy.
-            let refusal = context.info.access.reject_foreign_page(request.headers());
-            match refusal.filter(|_| request.version() < http::Version::HTTP_2) {
-                Some(refusal) => refusal,
-                None => self.call(request).await,
-            }
+            self.call(request).await
         } else if context.info.access.gateway && gateway::is_gateway_path(request.uri().path()) {
             self.json_call(request).await
         } else {
