@@ -60,6 +60,7 @@ const PROGRAMS: [(Source, &[&str]); 7] = [
         &[
             "keel-turmoil.path = 'KEEL/sim/turmoil'",
             "tokio = '1'",
+            "tokio-stream = '0.1'",
             "tonic = '0.14'",
             "turmoil = '0.7'",
         ],
@@ -75,7 +76,11 @@ const PROGRAMS: [(Source, &[&str]); 7] = [
     ),
     (
         Source::Snippet(TESTING, 1, FLAGS_FRAME),
-        &["keel-turmoil = { path = 'KEEL/sim/turmoil', features = ['flags'] }", "turmoil = '0.7'"],
+        &[
+            "keel-turmoil = { path = 'KEEL/sim/turmoil', features = ['flags'] }",
+            "tonic = '0.14'",
+            "turmoil = '0.7'",
+        ],
     ),
     (
         Source::Example("sim/examples/fencing.rs"),
