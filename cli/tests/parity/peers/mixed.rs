@@ -14,6 +14,7 @@ use keel_testing::wait::{such_that, until};
 use keel_testing::{assert_contains, cannot_run, large_state, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// Small enough that a member needs a snapshot after a short absence.
 pub(crate) const SMALL: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=50"];
@@ -47,6 +48,21 @@ fn either_kind_leads_and_brings_the_other_the_log_and_the_state() {
             let dir = temp_dir();
             each_brings_the_other_the_state(cluster(dir.path(), &binaries).await).await;
         }
+    });
+}
+
+/// With this timeout, etcd sends a keep-alive only every 10 s.
+#[test]
+fn idle_streams_last_as_long_as_the_read_timeout_allows() {
+    with_peers(async |peers| {
+        let dir = temp_dir();
+        let flags = ["--raft-read-timeout=30s"];
+        let cluster = cluster_with(dir.path(), &[ours(), peers.etcd.clone()], &flags).await;
+        let losses = || cluster.members[0].log().matches("lost TCP streaming connection").count();
+        let before = losses();
+        // Longer than the default of 5 s.
+        tokio::time::sleep(Duration::from_secs(7)).await;
+        assert_eq!(losses(), before);
     });
 }
 
