@@ -9,7 +9,7 @@ mod yaml;
 
 use super::flags::{ExperimentalFlag, FILE_ONLY, Flag, experimental_flags, flags};
 use go_names::{GO_NAMES, GoName};
-use keel_host::text::without_marks;
+use keel_host::text::decode;
 use keel_tools::exit::ExitError;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -37,9 +37,8 @@ pub(super) fn read(path: &str) -> Result<FileValues, ExitError> {
 
 fn parse(file: impl AsRef<[u8]>) -> Result<FileValues, String> {
     let mut values = FileValues::default();
-    let file = without_marks(file.as_ref());
-    let text = str::from_utf8(&file).map_err(|error| format!("{error}: save it as UTF-8"))?;
-    let file = yaml::first_document(text).map_err(|error| error.to_string())?;
+    let text = decode(file.as_ref()).exact().map_err(|error| error.to_string())?;
+    let file = yaml::first_document(&text).map_err(|error| error.to_string())?;
     if !file.is_object() && !file.is_null() {
         return Err(String::from("the file must contain a map of keys"));
     }

@@ -48,19 +48,58 @@ fn files_that_are_half_replaced_leave_the_last_usable_ones_in_force() {
         goes_on(&trusted);
         files::remove_file(&trusted);
         goes_on("no such file or directory");
-        // A revocation does not wait for the other files, and outlasts its own.
+        // A revocation does not wait for the other files.
         authority.revoke(&[4]);
-        put(&revoked).expect_err("a revoked certificate is refused");
-        halve(&list);
-        goes_on("not a revocation list");
-        put(&revoked).expect_err("the certificate stays revoked");
-        rewrite_as_pem(&authority.revoke(&[3]));
-        assert_eq!([put(&good).is_ok(), put(&revoked).is_ok()], [false, true], "a list in PEM");
-        halve(&list);
-        assert_eq!(put(&revoked), Ok(()));
-        fs::copy(authority.file(), &list).expect("the file can be copied");
-        put(&revoked).expect_err("a whole file that is no list admits nobody");
+        assert_eq!([put(&good).is_ok(), put(&revoked).is_ok()], [true, false]);
     });
+}
+
+#[test]
+fn a_revocation_list_that_cannot_be_read_admits_nobody() {
+    let dir = temp_dir();
+    let authority = Authority::new(dir.path(), "authority");
+    let (good, revoked) = (authority.sign("good", 3), authority.sign("revoked", 4));
+    let list = authority.revoke(&[]);
+    let nobody = files::read(&list);
+    let trusted = format!("--trusted-ca-file={}", authority.file());
+    let secured = Secured::signed_by(&authority, &[&trusted, &format!("--client-crl-file={list}")]);
+    let table: [(&str, &dyn Fn(), bool); 7] = [
+        ("in DER", &|| (), true),
+        ("cut short", &|| halve(&list), false),
+        ("in PEM", &|| rewrite_as_pem(&list), true),
+        ("empty", &|| files::write(&list, ""), false),
+        (
+            "the second of two",
+            &|| files::write(&list, [nobody.clone(), files::read(&list)].concat()),
+            true,
+        ),
+        ("a certificate", &|| files::write(&list, files::read(authority.file())), false),
+        ("missing", &|| files::remove_file(&list), false),
+    ];
+    for (name, change, is_read) in table {
+        authority.revoke(&[4]);
+        change();
+        let admitted = [&good, &revoked].map(|pair| secured.put_as(&authority, pair).is_ok());
+        assert_eq!(admitted, [is_read, false], "{name}");
+    }
+}
+
+#[test]
+fn a_damaged_authority_is_left_out_with_a_warning_and_the_bundle_is_still_reloaded() {
+    let dir = temp_dir();
+    let [old, new] = ["old", "new"].map(|name| Authority::new(dir.path(), name));
+    let clients = [old.sign("of-old", 2), new.sign("of-new", 3)];
+    let [of_old, of_new] = [&old, &new].map(|authority| files::read_to_string(authority.file()));
+    let (bundle, cut) = (dir.path().join("bundle"), &of_old[..200]);
+    files::write(&bundle, format!("{cut}\n{of_old}"));
+    let secured = Secured::signed_by(&old, &[&format!("--trusted-ca-file={}", bundle.display())]);
+    let admitted = || clients.each_ref().map(|pair| secured.put_as(&old, pair).is_ok());
+    assert_eq!(admitted(), [true, false]);
+    assert_contains(&secured.server.log(), "bundle: the PEM section at line 1 is cut short");
+    files::write(&bundle, format!("{cut}\n{of_new}{cut}"));
+    assert_eq!(admitted(), [true, false], "the file is half written");
+    files::write(&bundle, format!("{cut}\n{of_new}"));
+    assert_eq!(admitted(), [false, true]);
 }
 
 fn assert_warns_once(secured: &Secured, why: &str) {

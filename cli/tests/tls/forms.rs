@@ -265,7 +265,11 @@ fn a_key_of_no_use_is_named_with_the_reason() {
     let dir = company();
     let path = dir.path();
     for (key, how, why) in [
-        ("locked.key", "pkcs8 -topk8 -passout pass:a -in usual.key", "the key is encrypted, "),
+        (
+            "locked.key",
+            "pkcs8 -topk8 -passout pass:a -in usual.key",
+            "the file contains no valid key: the key is encrypted, ",
+        ),
         ("public.key", "pkey -pubout -in usual.key", "the file contains no valid key: "),
         (
             "unknown.key",

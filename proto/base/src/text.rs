@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::fmt::Write;
+use thiserror::Error;
 use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
 
 /// Whether a character is a letter, mark, number, punctuation, symbol or the ASCII space, as with Go's
@@ -60,21 +61,47 @@ pub fn readable_json(json: &str) -> String {
     out
 }
 
-/// A text file without what programs on Windows add: a byte-order mark, or two bytes for each letter.
-#[doc(hidden)]
+/// Decodes a file that a person has saved: it is UTF-8, unless a byte-order mark says otherwise.
 #[must_use]
-pub fn without_marks(text: &[u8]) -> Cow<'_, [u8]> {
-    let narrow = |text: &[u8], letter: fn([u8; 2]) -> u16| {
-        let letters = text.as_chunks().0.iter().copied().map(letter);
-        let text: String = char::decode_utf16(letters).filter_map(Result::ok).collect();
-        Cow::Owned(text.into_bytes())
-    };
-    match text {
-        [0xef, 0xbb, 0xbf, text @ ..] => Cow::Borrowed(text),
-        [0xff, 0xfe, text @ ..] => narrow(text, u16::from_le_bytes),
-        [0xfe, 0xff, text @ ..] => narrow(text, u16::from_be_bytes),
-        _ => Cow::Borrowed(text),
+pub fn decode(file: &[u8]) -> Decoded<'_> {
+    let (text, encoding, has_errors) = encoding_rs::UTF_8.decode(file);
+    Decoded { text, encoding: encoding.name(), has_errors }
+}
+
+/// The text of a file. It has no `Debug`, since the file may hold a secret.
+pub struct Decoded<'a> {
+    text: Cow<'a, str>,
+    encoding: &'static str,
+    has_errors: bool,
+}
+
+impl<'a> Decoded<'a> {
+    /// The text, if each byte of the file is a part of it.
+    ///
+    /// # Errors
+    ///
+    /// The file has another encoding, or is no text.
+    pub fn exact(self) -> Result<Cow<'a, str>, NotText> {
+        if !self.has_errors {
+            return Ok(self.text);
+        }
+        let valid = self.text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+        Err(NotText { line: 1 + valid.matches('\n').count(), encoding: self.encoding })
     }
+
+    /// The text with U+FFFD for invalid bytes. That suits only formats in which all but the comments is ASCII.
+    #[must_use]
+    pub fn lossy(self) -> Cow<'a, str> {
+        self.text
+    }
+}
+
+/// A file cannot be decoded. The message has nothing of its content.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+#[error("line {line} is not valid {encoding}: save the file as UTF-8")]
+pub struct NotText {
+    line: usize,
+    encoding: &'static str,
 }
 
 #[cfg(test)]
@@ -97,6 +124,24 @@ mod tests {
             assert_eq!(texts.map(|it| invisible_end(&it)), [Some("start"), Some("end"), None]);
         }
         assert_eq!(["", "鍵🔑", "u\u{308}"].map(invisible_end), [None; 3]);
+    }
+
+    #[test]
+    fn a_file_is_its_text_or_an_error_that_names_the_line() {
+        let table: [(&[u8], Result<&str, &str>); 8] = [
+            (b"", Ok("")),
+            (b"f\xc3\xbcr\r\n", Ok("für\r\n")),
+            (b"\xef\xbb\xbff\xc3\xbcr", Ok("für")),
+            (b"\xff\xfef\0\xfc\0r\0", Ok("für")),
+            (b"\xfe\xff\0f\0\xfc\0r", Ok("für")),
+            (b"a\nf\xfcr", Err("line 2 is not valid UTF-8: save the file as UTF-8")),
+            (b"\xff\xfea\0b", Err("line 1 is not valid UTF-16LE: save the file as UTF-8")),
+            (b"\xfe\xff\xd8\0\0a", Err("line 1 is not valid UTF-16BE: save the file as UTF-8")),
+        ];
+        for (file, expected) in table {
+            let text = decode(file).exact().map_err(|error| error.to_string());
+            assert_eq!(text.as_deref().map_err(String::as_str), expected, "{file:?}");
+        }
     }
 
     #[test]

@@ -378,8 +378,9 @@ fn read_keys<K>(
     if is_encrypted(bytes) || bytes.starts_with(b"-----BEGIN AGE") {
         return Err(refuse("it is encrypted itself: pass <(age --decrypt FILE) in its place"));
     }
-    let text = std::str::from_utf8(bytes).map_err(|_| refuse("it is not UTF-8 text"))?;
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).zip(1..);
+    let text =
+        keel_host::text::decode(bytes).exact().map_err(|error| refuse(&error.to_string()))?;
+    let lines = text.lines().map(str::trim).zip(1..);
     let keys = lines
         .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
         .map(|(line, nth)| parse(line).map_err(|why| refuse(&format!("line {nth} {why}"))));

@@ -64,7 +64,7 @@ impl ClientTls {
         let mut config = match &self.pair {
             None => builder.with_no_client_auth(),
             Some(pair) => {
-                let shown = pair.shown(Purpose::Client, &shown[0], &shown[1])?;
+                let shown = pair.shown(Purpose::Client, shown[0].expose(), shown[1].expose())?;
                 builder.with_client_cert_resolver(shown)
             }
         };
@@ -77,7 +77,7 @@ impl ClientTls {
         let Some((source, allowed)) = self.trust.rules() else {
             return Ok(Arc::new(NoVerification));
         };
-        Ok(Arc::new(ServerVerifier::new(source.roots(&authorities[0])?, allowed.clone())))
+        Ok(Arc::new(ServerVerifier::new(source.roots(authorities[0].expose())?, allowed.clone())))
     }
 }
 

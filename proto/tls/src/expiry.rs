@@ -1,7 +1,8 @@
 //! When the certificates in use expire.
 
-use super::files::{CertificateSource, certificates};
+use super::files::{self, CertificateSource};
 use super::x509::Certificate;
+use rustls::pki_types::CertificateDer;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,18 +11,18 @@ use std::time::Duration;
 pub type Expiries = Vec<(PathBuf, Duration)>;
 
 /// A source with its contents, if there is one.
-type LoadedFile<'a> = Option<(&'a CertificateSource, &'a Vec<u8>)>;
+type LoadedFile<'a> = Option<(&'a CertificateSource, &'a [u8])>;
 
 /// A chain expires with its first certificate. A CA file may keep retired authorities, so there the last one
 /// counts: of those that have issued the chain, or else of all.
 pub(super) fn expiries(chain: LoadedFile<'_>, authorities: LoadedFile<'_>) -> Expiries {
     let mut issuers = Vec::new();
-    let chain = inspect(chain, |all| {
+    let chain = inspect(chain, files::chain, |all| {
         issuers.extend(all.iter().map(|it| it.issuer.to_vec()));
         all.iter().map(|it| it.validity.end).min()
     });
     let is_issuer = |it: &Certificate<'_>| issuers.iter().any(|issuer| issuer == it.subject);
-    let authorities = inspect(authorities, |all| {
+    let authorities = inspect(authorities, files::authorities, |all| {
         all.iter().map(|it| (is_issuer(it), it.validity.end)).max().map(|(_, end)| end)
     });
     chain.into_iter().chain(authorities).map(|(path, end)| (path.to_owned(), end)).collect()
@@ -29,6 +30,7 @@ pub(super) fn expiries(chain: LoadedFile<'_>, authorities: LoadedFile<'_>) -> Ex
 
 fn inspect(
     file: LoadedFile<'_>,
+    certificates: impl FnOnce(&Path, &[u8]) -> Result<Vec<CertificateDer<'static>>, String>,
     end_of: impl FnOnce(&[Certificate<'_>]) -> Option<i64>,
 ) -> Option<(&Path, Duration)> {
     let (CertificateSource::File(path), text) = file? else { return None };

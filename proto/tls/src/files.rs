@@ -1,11 +1,10 @@
 //! Files with certificates and keys, in PEM.
 
 use super::keys::{MISMATCH, signing_key};
+use super::sections::{Section, damage, sections};
 use super::system;
 use super::x509::{Certificate, Purpose, Roots};
-use keel_base::text::without_marks;
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::fs;
 use std::io;
@@ -34,7 +33,7 @@ impl CertifiedPair {
         cert_text: &[u8],
         key_text: &[u8],
     ) -> Result<Arc<SingleCertAndKey>, String> {
-        let chain = certificates(&self.cert, cert_text)?;
+        let chain = chain(&self.cert, cert_text)?;
         let certificate = Certificate::parse(&chain[0]);
         let certificate =
             certificate.map_err(|error| format!("{}: {error}", self.cert.display()))?;
@@ -68,7 +67,7 @@ impl CertificateSource {
         let mut roots = Roots::default();
         match self {
             CertificateSource::File(path) => {
-                for root in certificates(path, text)? {
+                for root in authorities(path, text)? {
                     roots.add(root).map_err(|why| format!("{}: {why}", path.display()))?;
                 }
             }
@@ -81,17 +80,33 @@ impl CertificateSource {
         Ok(roots)
     }
 
-    pub(super) fn read(&self) -> io::Result<Vec<u8>> {
+    pub(super) fn read(&self) -> io::Result<FileBytes> {
         match self {
-            CertificateSource::File(path) => read(path),
+            CertificateSource::File(path) => read(path).map(FileBytes),
             // They never change.
-            CertificateSource::System => Ok(Vec::new()),
+            CertificateSource::System => Ok(FileBytes(Vec::new())),
         }
+    }
+
+    /// A message for each section of its text that is left out.
+    pub(super) fn damage(&self, text: &[u8]) -> Vec<String> {
+        let CertificateSource::File(path) = self else { return Vec::new() };
+        damage(text).iter().map(|damage| format!("{}: {damage}", path.display())).collect()
+    }
+}
+
+/// The contents of a file. They have no `Debug`, since they may be a private key.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct FileBytes(Vec<u8>);
+
+impl FileBytes {
+    pub(super) fn expose(&self) -> &[u8] {
+        &self.0
     }
 }
 
 /// Reads a file; the error is Go's.
-fn read(path: &Path) -> io::Result<Vec<u8>> {
+pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
     fs::read(path).map_err(|error| {
         let why = match error.kind() {
             io::ErrorKind::NotFound => String::from("no such file or directory"),
@@ -102,23 +117,40 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     })
 }
 
-/// The certificates in a PEM file, at least one.
-pub(super) fn certificates(
+/// The certificates in the file of one's own, at least one. As in Go, only one label counts.
+pub(super) fn chain(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let found = at_least_one(path, text, |section| section.label == "CERTIFICATE")?;
+    Ok(found.into_iter().map(|section| section.der.into()).collect())
+}
+
+/// The certificates in a CA file, at least one. As in etcd, a section is a certificate whatever its label says, so
+/// that no authority or revocation is overlooked. Only a key is skipped, which is neither.
+pub(super) fn authorities(
     path: &Path,
     text: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, String> {
-    let text = without_marks(text);
-    let all = CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>();
-    let all = all.map_err(|error| format!("{}: {error}", path.display()))?;
-    // The library takes the start of a section's first line for a comment.
-    let last_line = text.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
-    if !last_line.is_empty() && b"-----BEGIN ".starts_with(last_line) {
-        return Err(format!("{}: the file ends within a certificate", path.display()));
+    let is_key = |section: &Section| section.is_private_key() || section.label == "EC PARAMETERS";
+    let check = |Section { line, der, .. }| match Certificate::parse(&der) {
+        Ok(_) => Ok(der.into()),
+        Err(why) => Err(format!(
+            "{}: {why}: the PEM section at line {line} must be a plain certificate",
+            path.display()
+        )),
+    };
+    at_least_one(path, text, |section| !is_key(section))?.into_iter().map(check).collect()
+}
+
+fn at_least_one(
+    path: &Path,
+    text: &[u8],
+    is_wanted: impl Fn(&Section) -> bool,
+) -> Result<Vec<Section>, String> {
+    let found: Vec<_> = sections(text).into_iter().flatten().filter(is_wanted).collect();
+    if found.is_empty() {
+        let cause = damage(text).first().map(|damage| format!(": {damage}")).unwrap_or_default();
+        return Err(format!("{}: the file contains no certificate{cause}", path.display()));
     }
-    if all.is_empty() {
-        return Err(format!("{}: the file contains no certificate", path.display()));
-    }
-    Ok(all)
+    Ok(found)
 }
 
 #[cfg(test)]
@@ -126,13 +158,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_ends_within_a_certificate_is_refused() {
-        let one = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-        let file = one.repeat(2);
-        for length in 0..=file.len() {
-            let read = certificates(Path::new("file"), &file.as_bytes()[..length]);
-            let is_whole = file[..length].trim_end().ends_with("END CERTIFICATE-----");
-            assert_eq!(read.is_ok(), is_whole, "{:?}", &file[..length]);
+    fn a_bundle_has_the_authorities_that_etcd_finds() {
+        let made = rcgen::generate_simple_self_signed([]).expect("a certificate");
+        let (good, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+        let cut = &good[..200];
+        let list = "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n";
+        for (bundle, expected) in [
+            (format!("{good}{good}"), Ok(2)),
+            (format!("{cut}\n{good}"), Ok(1)),
+            (format!("{good}{cut}"), Ok(1)),
+            (good.replace(" CERTIFICATE", " TRUSTED CERTIFICATE") + &good, Ok(2)),
+            (format!("{key}{good}"), Ok(1)),
+            (format!("{list}{good}"), Err("at line 1 must be a plain certificate")),
+            (cut.to_owned(), Err("no certificate: the PEM section at line 1 is cut short")),
+            (String::new(), Err("ca: the file contains no certificate")),
+        ] {
+            match (authorities(Path::new("ca"), bundle.as_bytes()), expected) {
+                (Err(why), Err(end)) => assert!(why.ends_with(end), "{why}"),
+                (found, _) => {
+                    assert_eq!(found.map(|all| all.len()).ok(), expected.ok(), "{bundle}")
+                }
+            }
         }
     }
 }

@@ -1,9 +1,9 @@
 //! What a server or a proxy checks in its own certificate files before it starts.
 
-use super::files::certificates;
+use super::files::{self, chain};
+use super::sections::{Section, sections};
 use super::x509::{Certificate, KeyKind, PublicKey, rsa_bits};
-use rustls::pki_types::SubjectPublicKeyInfoDer;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::CertificateDer;
 use std::path::Path;
 
 /// The common name in a certificate file, if it has one.
@@ -14,14 +14,23 @@ use std::path::Path;
 pub fn common_name(path: &Path) -> Result<Option<String>, String> {
     let unread = |error: &dyn std::error::Error| format!("open {}: {error}", path.display());
     let text = std::fs::read(path).map_err(|error| unread(&error))?;
-    let chain = certificates(path, &text)?;
+    let chain = chain(path, &text)?;
     let name = Certificate::parse(&chain[0]).map_err(|error| unread(&error))?.common_name;
     Ok(Some(name).filter(|name| !name.is_empty()))
 }
 
+/// The certificates that a CA file makes trusted.
+///
+/// # Errors
+///
+/// The file cannot be read, or is no CA file.
+pub fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    files::authorities(path, &files::read(path).map_err(|error| error.to_string())?)
+}
+
 /// What an operator should know of the key in a certificate file.
 pub fn key_advice(path: &Path) -> Option<&'static str> {
-    let chain = certificates(path, &std::fs::read(path).ok()?).ok()?;
+    let chain = chain(path, &std::fs::read(path).ok()?).ok()?;
     match Certificate::parse(&chain[0]).ok()?.key.kind {
         KeyKind::Rsa(..2048) => Some("a short RSA key can be broken: use 2048 bits or more"),
         KeyKind::Rsa(4097..) => {
@@ -36,26 +45,14 @@ pub fn key_advice(path: &Path) -> Option<&'static str> {
 /// bytes tell its form.
 #[must_use]
 pub fn public_key(pem: &[u8]) -> Option<(KeyKind, Vec<u8>)> {
-    let text = String::from_utf8_lossy(&keel_base::text::without_marks(pem)).into_owned();
-    let der = text.split("-----BEGIN ").skip(1).find_map(decode_public_block)?;
+    let has_key =
+        |section: &Section| section.label.ends_with("PUBLIC KEY") || section.label == "CERTIFICATE";
+    let der = sections(pem).into_iter().flatten().find(has_key)?.der;
     if let Some(bits) = rsa_bits(&der) {
-        return Some((KeyKind::Rsa(bits), der.to_vec()));
+        return Some((KeyKind::Rsa(bits), der));
     }
     let key = PublicKey::find(&der)?;
     Some((key.kind, key.bytes.to_vec()))
-}
-
-/// Takes what follows `-----BEGIN `. Unlike rustls it allows headers, and line breaks that a template has turned
-/// into spaces.
-fn decode_public_block(block: &str) -> Option<SubjectPublicKeyInfoDer<'static>> {
-    let (label, body) = block.split_once("-----END ")?.0.split_once("-----")?;
-    if !label.ends_with("PUBLIC KEY") && label != "CERTIFICATE" {
-        return None;
-    }
-    let lines = body.lines().filter(|line| !line.contains(':'));
-    let body: String = lines.flat_map(str::split_whitespace).collect();
-    let plain = format!("-----BEGIN PUBLIC KEY-----\n{body}\n-----END PUBLIC KEY-----\n");
-    SubjectPublicKeyInfoDer::from_pem_slice(plain.as_bytes()).ok()
 }
 
 #[cfg(test)]

@@ -3,19 +3,20 @@
 
 use super::other_curves::OtherCurveKey;
 use super::other_rsa::OtherRsaKey;
+use super::sections::sections;
 use super::x509::{Certificate, Purpose};
-use keel_base::text::without_marks;
 use p521::pkcs8::PrivateKeyInfoRef;
 use p521::pkcs8::der::Encode;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::{PemObject, SectionKind};
 use rustls::sign::SigningKey;
 use sec1::EcPrivateKey;
 use std::sync::Arc;
 
 const UNSUPPORTED: &str = "tls: failed to parse private key: it is neither RSA with 1024 to 8192 bits, \
                            nor on the curve P-224, P-256, P-384 or P-521, nor Ed25519";
+const ENCRYPTED: &str =
+    "the key is encrypted, and no flag takes its password: decrypt it with `openssl pkey`";
 pub(super) const MISMATCH: &str = "tls: private key does not match public key";
 
 /// The key in a PEM file; it may lack the public half that the certificate has.
@@ -24,7 +25,7 @@ pub(super) fn signing_key(
     certificate: &Certificate<'_>,
     purpose: Purpose,
 ) -> Result<Arc<dyn SigningKey>, String> {
-    let key = decode(&without_marks(text))?;
+    let key = decode(text)?;
     if let Ok(key) = any_supported_type(&key) {
         return Ok(key);
     }
@@ -39,40 +40,25 @@ pub(super) fn signing_key(
 }
 
 /// The first key in a PEM file. As in Go, its bytes tell its form, whatever its label says.
+///
+/// The error is in our own words, since a library's may quote the key.
 pub(super) fn decode(text: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
-    let text = String::from_utf8_lossy(text);
     let mut why = String::from("there is no section with a private key");
-    for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(with_one_label(&text).as_bytes()) {
-        let key = match section {
-            Ok((SectionKind::PrivateKey, der)) => {
-                PrivateKeyDer::try_from(der).map_err(str::to_owned)
-            }
-            Ok(_) => continue,
-            Err(error) => Err(error.to_string()),
-        };
-        match key {
-            Ok(key) => return Ok(key),
-            Err(error) => why = error,
+    for section in sections(text) {
+        match section {
+            Err(damage) => why = damage.to_string(),
+            Ok(section) if !section.is_private_key() => {}
+            Ok(section) if section.is_encrypted => why = String::from(ENCRYPTED),
+            Ok(section) => match PrivateKeyDer::try_from(section.der) {
+                Ok(key) => return Ok(key),
+                Err(_) => {
+                    let line = section.line;
+                    why = format!("the key at line {line} is neither PKCS #1, PKCS #8 nor SEC 1");
+                }
+            },
         }
     }
-    Err(match text.contains("ENCRYPTED") {
-        true => String::from(
-            "the key is encrypted, and no flag takes its password: decrypt it with `openssl pkey`",
-        ),
-        false => format!("the file contains no valid key: {why}"),
-    })
-}
-
-/// A PEM file in which each key has the label `PRIVATE KEY`, and no section has headers. Go takes all
-/// labels that end so, and headers; the library knows neither.
-fn with_one_label(text: &str) -> String {
-    let lines = text.split(['\r', '\n']).filter(|line| !line.contains(':'));
-    let lines = lines.map(|line| match line.trim_end().strip_suffix(" PRIVATE KEY-----") {
-        Some(start) if start.starts_with("-----BEGIN") => "-----BEGIN PRIVATE KEY-----",
-        Some(start) if start.starts_with("-----END") => "-----END PRIVATE KEY-----",
-        _ => line,
-    });
-    lines.collect::<Vec<_>>().join("\n")
+    Err(format!("the file contains no valid key: {why}"))
 }
 
 /// A key on an elliptic curve with the public half from its certificate, if it has none itself: ring does
@@ -92,4 +78,33 @@ fn with_public_half(
     let public_key = Some(certificate.key.bytes);
     let whole = EcPrivateKey { parameters: None, public_key, ..half };
     Some(PrivateKeyDer::Sec1(whole.to_der().ok()?.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_about_a_key_has_the_cause_and_no_content() {
+        let key = rcgen::KeyPair::generate().expect("a key").serialize_pem();
+        for (file, why) in [
+            (
+                key.replace('\n', "\\n"),
+                "the PEM section at line 1 has the two characters \\n in place of its line ends",
+            ),
+            (key[..100].to_owned(), "the PEM section at line 1 is cut short"),
+            (key.replacen("-----\n", "", 1), "the PEM section at line 1 is cut short"),
+            (key.replacen("\nM", "\n?", 1), "the PEM section at line 1 is damaged"),
+            (
+                key.replacen("\nM", "\nA", 1),
+                "the key at line 1 is neither PKCS #1, PKCS #8 nor SEC 1",
+            ),
+            (key.replace("PRIVATE", "PUBLIC"), "there is no section with a private key"),
+            (key.replace("PRIVATE", "ENCRYPTED PRIVATE"), ENCRYPTED),
+            (key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\n\n", 1), ENCRYPTED),
+        ] {
+            let error = decode(file.as_bytes()).expect_err(why);
+            assert_eq!(error, format!("the file contains no valid key: {why}"));
+        }
+    }
 }

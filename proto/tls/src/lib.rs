@@ -32,6 +32,7 @@ mod other_curves;
 mod other_rsa;
 mod post_quantum;
 mod reloading;
+mod sections;
 mod stream;
 mod suites;
 mod system;
@@ -69,7 +70,7 @@ cfg_select! {
         pub use hello::offers_http1;
         #[doc(hidden)]
         pub use inspect::public_key;
-        pub use inspect::{common_name, key_advice};
+        pub use inspect::{authorities, common_name, key_advice};
         pub use self_signed::SelfSigned;
         pub use server::{ClientRequirements, ServerTls};
     }

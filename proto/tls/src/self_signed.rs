@@ -25,11 +25,15 @@ impl SelfSigned {
     pub fn in_dir(dir: &Path, hosts: &[String], years: u32) -> Result<SelfSigned, String> {
         let dir = std::path::absolute(dir).map_err(|error| error.to_string())?;
         let pair = CertifiedPair { cert: dir.join("cert.pem"), key: dir.join("key.pem") };
-        if pair.cert.exists() && pair.key.exists() {
+        // Clients may trust the old certificate, so it is not replaced in doubt.
+        let exists =
+            |path: &Path| path.try_exists().map_err(|error| format!("{}: {error}", path.display()));
+        if exists(&pair.cert)? && exists(&pair.key)? {
             return Ok(SelfSigned { pair, made_until: None });
         }
         let now = OffsetDateTime::now_utc();
-        let until = now + Duration::days(365 * i64::from(years));
+        let until = now.checked_add(Duration::days(365 * i64::from(years)));
+        let until = until.ok_or("--self-signed-cert-validity must end before the year 10000")?;
         let (cert, key) = make(hosts, now, until).map_err(|error| error.to_string())?;
         let written = write(&dir, &pair, &cert, &key);
         written.map_err(|error| format!("{}: {error}", dir.display()))?;

@@ -1,10 +1,10 @@
 //! The server side of TLS: its certificate, and which clients it accepts.
 
-use super::files::CertificateSource;
+use super::files::{CertificateSource, FileBytes};
 use super::reloading::{Contents, Reloading};
 use super::suites::{SLOW_GROUPS, USUAL_GROUPS};
 use super::verifiers::ClientVerifier;
-use super::x509::{Certificate, Malformed, Purpose, is_cut_short, revoked_serials};
+use super::x509::{Certificate, Malformed, Purpose, revoked_serials};
 use super::{AllowedNames, CertifiedPair, Expiries, Suites, origin};
 use crate::{Admission, CommonName, ServerCredentials, UnauthorizedClient};
 use keel_base::Logger;
@@ -57,11 +57,7 @@ pub struct ClientRequirements {
 
 impl ClientRequirements {
     /// A verifier for the contents of its files.
-    fn verifier(
-        &self,
-        authorities: &[u8],
-        list: Option<&Vec<u8>>,
-    ) -> Result<ClientVerifier, String> {
+    fn verifier(&self, authorities: &[u8], list: Option<&[u8]>) -> Result<ClientVerifier, String> {
         let revoked = match self.revoked.as_ref().zip(list) {
             None => BTreeSet::new(),
             Some((path, list)) => revoked_serials(list)
@@ -86,10 +82,11 @@ impl ServerTls {
     }
 
     fn make(&self, [pair, authorities, revoked]: &[Contents; 3]) -> Result<PortConfigs, String> {
-        let shown = self.pair.shown(Purpose::Server, &pair[0], &pair[1])?;
+        let shown = self.pair.shown(Purpose::Server, pair[0].expose(), pair[1].expose())?;
+        let revoked = revoked.first().map(FileBytes::expose);
         let verifier: Arc<dyn ClientCertVerifier> = match &self.clients {
             None => Arc::new(NoClientAuth),
-            Some(clients) => Arc::new(clients.verifier(&authorities[0], revoked.first())?),
+            Some(clients) => Arc::new(clients.verifier(authorities[0].expose(), revoked)?),
         };
         let of = |groups| self.make_with(groups, shown.clone(), verifier.clone()).map(Arc::new);
         Ok(PortConfigs { usual: of(&USUAL_GROUPS)?, slow: of(&SLOW_GROUPS)? })
@@ -119,11 +116,9 @@ impl ServerTls {
 impl ServerCredentials for ServerTls {
     fn config(&self, offered: Option<&[NamedGroup]>) -> io::Result<Arc<ServerConfig>> {
         let configs = self.files.get(|contents| self.make(contents))?;
-        // A list that is whole may revoke anybody.
-        if let [.., Some(list)] = self.files.unusable()
-            && !is_cut_short(&list[0])
-        {
-            return Err(io::Error::other("the revocation list cannot be parsed: replace its file"));
+        // A list that cannot be read may revoke anybody.
+        if let [.., true] = self.files.outdated() {
+            return Err(io::Error::other("the revocation list cannot be read: replace its file"));
         }
         let usual =
             |group: &NamedGroup| matches!(group, NamedGroup::X25519 | NamedGroup::secp256r1);

@@ -67,7 +67,11 @@ impl Suites {
         {
             return Err(format!("min version ({oldest}) is greater than max version ({newest})"));
         }
+        let is_set = !suites.is_empty();
         let suites: Vec<&str> = suites.split(',').filter(|suite| !suite.is_empty()).collect();
+        if is_set && suites.is_empty() {
+            return Err(String::from("unexpected TLS cipher suite \"\""));
+        }
         if least == Some(ProtocolVersion::TLSv1_3.into()) && !suites.is_empty() {
             let why = "cipher suites cannot be configured when only TLS1.3 is enabled";
             return Err(String::from(why));
@@ -166,6 +170,7 @@ mod tests {
             ),
             ("", "TLS1.3", "TLS1.2", "min version (TLS1.3) is greater than max version (TLS1.2)"),
             ("x", "TLS1.3", "", "cipher suites cannot be configured when only TLS1.3 is enabled"),
+            (",", "TLS1.2", "", "unexpected TLS cipher suite \"\""),
             ("x", "TLS1.2", "", "unexpected TLS cipher suite \"x\""),
             (
                 "TLS_RSA_WITH_AES_128_GCM_SHA256",

@@ -4,7 +4,6 @@ use super::algorithms::ALGORITHMS;
 use super::keys::decode;
 use super::other_rsa::OtherRsaKey;
 use super::x509::PublicKey;
-use keel_base::text::without_marks;
 use p521::pkcs8::{DecodePrivateKey, EncodePrivateKey};
 pub use rustls::SignatureScheme;
 use rustls::crypto::ring::sign::any_supported_type;
@@ -19,7 +18,7 @@ use std::sync::Arc;
 ///
 /// Says why there is none.
 pub fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
-    decode(&without_marks(pem))
+    decode(pem)
 }
 
 /// Signs with an RSA key. Its public half comes along, in PKCS #1.

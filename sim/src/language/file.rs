@@ -6,6 +6,7 @@
 //! its events are not compared, since each version has other ones.
 
 use super::{Platform, RELEASED_DEFAULTS, Scenario, ScenarioError};
+use keel_host::text::decode;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -37,11 +38,8 @@ impl ScenarioFile {
         if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err(format!("{name}: a scenario has at most {} MiB", FILE_BYTES_MAX >> 20));
         }
-        if bytes.contains(&0) {
-            return Err(format!("{name}: it is UTF-16, or no text: save it as UTF-8"));
-        }
-        // Comments may be in any encoding.
-        let (text, dir) = (String::from_utf8_lossy(&bytes), path.parent().unwrap_or(path));
+        let text = decode(&bytes).exact().map_err(|error| format!("{name}: {error}"))?;
+        let dir = path.parent().unwrap_or(path);
         let file = ScenarioFile::parse_in(dir, &[], &text, platform);
         let file = file.map_err(|error| format!("{name}: {error}"))?;
         // A failed `shrink >FILE` leaves such a file, which must not pass.
@@ -74,7 +72,7 @@ impl ScenarioFile {
         text: &str,
         platform: Option<Platform>,
     ) -> Result<ScenarioFile, ScenarioError> {
-        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
         let text: String =
             text.trim_end().lines().flat_map(|line| [line.trim_end(), "\n"]).collect();
         let (script, events) = match text.split_once("\n---\n") {

@@ -12,7 +12,7 @@ fn usual_spellings_mean_the_same() {
     for (typed, printed) in [
         ("run 6m; at 2.5s kill n1", "run 360s; at 2500ms kill n1"),
         ("run 1m30s", "run 90s"),
-        ("\u{feff}Members\t5 \r\nAT 1S Kill N5  # the last\r\n", "members 5; at 1s kill n5"),
+        ("Members\t5 \r\nAT 1S Kill N5  # the last\r\n", "members 5; at 1s kill n5"),
         ("members 5\rclients 1", "members 5; clients 1"),
         ("patience 8s; at 1s slow all 1s", "timeout 8s; at 1s slow-disk all 1s"),
         ("drop 5; memory 256Mi; quota 1.5gb", "drop 0.5%; quota 1500MB; memory 256MiB"),

@@ -6,9 +6,11 @@ use super::global::Global;
 use super::login::{AuthenticatedChannel, Identity, LoginError};
 use bytes::Bytes;
 use hyper::{HeaderMap, Method, StatusCode};
-use keel_host::http1;
+use keel_host::logger::{Level, LogFormat};
 use keel_host::tls::go_error_text;
+use keel_host::{Logger, http1};
 use keel_runtime_tokio::ClientHost;
+use keel_runtime_tokio::clock::Clock;
 use keel_tools::command_line::values::NEGATIVE;
 use keel_tools::connection::{Address, TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
@@ -290,7 +292,10 @@ async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> 
 
 /// In this program an error in the TLS flags is one in the arguments.
 fn tls_settings(flags: TlsFlags<'_>) -> Result<TlsSettings, ExitError> {
-    TlsSettings::of(flags).map_err(|error| ExitError::arguments(error.line))
+    let settings = TlsSettings::of(flags).map_err(|error| ExitError::arguments(error.line))?;
+    let sink = Box::new(io::stderr());
+    settings.log_to(&Logger::new(Level::Warn, LogFormat::Console, Clock::machine(), vec![sink]));
+    Ok(settings)
 }
 
 /// The shortest keepalive interval, as in grpc-go. etcd closes connections with more than one ping

@@ -1,5 +1,6 @@
 //! The lines of standard input for `txn` and `watch`. They are bytes, as keys and values are.
 
+use encoding_rs::{Encoding, UTF_8};
 use keel_tools::exit::ExitError;
 use std::io::BufRead;
 
@@ -26,13 +27,12 @@ impl InputLines {
     }
 }
 
+/// The input is not decoded, since a key or a value may be any bytes.
 fn without_byte_order_mark(line: &[u8]) -> Result<&[u8], ExitError> {
-    match line {
-        [0xef, 0xbb, 0xbf, rest @ ..] => Ok(rest),
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
-            Err(ExitError::input("the input is in UTF-16: save it as UTF-8"))
-        }
-        _ => Ok(line),
+    match Encoding::for_bom(line) {
+        None => Ok(line),
+        Some((encoding, length)) if encoding == UTF_8 => Ok(&line[length..]),
+        Some(_) => Err(ExitError::input("the input is in UTF-16: save it as UTF-8")),
     }
 }
 

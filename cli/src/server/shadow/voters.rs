@@ -4,7 +4,7 @@ use crate::server::flags::Options;
 use crate::server::tls::check_client;
 use hyper::Uri;
 use keel_core::shadow::{ClientAccess, VoterFacts};
-use keel_host::text::{invisible_end, without_marks};
+use keel_host::text::{decode, invisible_end};
 use keel_host::tls::go_error_text;
 use keel_host::{Logger, http1};
 use keel_runtime_tokio::ClientHost;
@@ -105,8 +105,9 @@ fn login(options: &Options) -> Result<Option<pb::AuthenticateRequest>, ExitError
     File::open(path)
         .and_then(|file| file.take(PASSWORD_FILE_MAX).read_to_end(&mut content))
         .map_err(|error| format!("--shadow-password-file: {path:?}: {error}"))?;
-    let password =
-        String::from_utf8_lossy(&without_marks(&content)).trim_end_matches(['\r', '\n']).to_owned();
+    let text = decode(&content).exact();
+    let text = text.map_err(|error| format!("--shadow-password-file: {path:?}: {error}"))?;
+    let password = text.trim_end_matches(['\r', '\n']).to_owned();
     Ok(Some(pb::AuthenticateRequest { name: options.shadow_user.clone(), password }))
 }
 

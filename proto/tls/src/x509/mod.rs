@@ -30,7 +30,7 @@ cfg_select! {
 
         pub(super) use der::Malformed;
         pub(super) use public_key::{PublicKey, rsa_bits};
-        pub(super) use revocation::{is_cut_short, revoked_serials};
+        pub(super) use revocation::revoked_serials;
     }
     _ => {}
 }

@@ -1,10 +1,8 @@
 //! Revocation lists.
 
 use super::der::{Algorithm, Signed, Timestamp, read, without_zeros};
+use crate::sections::sections;
 use asn1::{Asn1Read, BigInt, Sequence, SequenceOf};
-use keel_base::text::without_marks;
-use rustls::pki_types::CertificateRevocationListDer;
-use rustls::pki_types::pem::{self, PemObject};
 use std::collections::BTreeSet;
 
 /// The first byte of a list in DER.
@@ -35,27 +33,28 @@ pub(crate) fn revoked_serials(file: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
     if file.first() == Some(&SEQUENCE) {
         return serials_in(file);
     }
-    let text = without_marks(file);
-    let lists =
-        CertificateRevocationListDer::pem_slice_iter(&text).map(|list| serials_in(&list.ok()?));
-    lists.collect::<Option<Vec<_>>>()?.into_iter().reduce(|all, more| &all | &more)
-}
-
-/// Whether a file that is no revocation list may be the beginning of one.
-pub(crate) fn is_cut_short(file: &[u8]) -> bool {
-    if file.first() == Some(&SEQUENCE) {
-        return asn1::strip_tlv(file).is_err();
+    let mut revoked = None::<BTreeSet<_>>;
+    for section in sections(file) {
+        let section = section.ok()?;
+        if section.label == "X509 CRL" {
+            revoked.get_or_insert_default().extend(serials_in(&section.der)?);
+        }
     }
-    let text = without_marks(file);
-    let mut lists = CertificateRevocationListDer::pem_slice_iter(&text);
-    b"-----BEGIN X509 CRL-----".starts_with(&text)
-        || lists.any(|list| matches!(list, Err(pem::Error::MissingSectionEnd { .. })))
+    revoked
 }
 
-fn serials_in(der: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
-    let (first, _) = asn1::strip_tlv(der).ok()?;
-    let signed: Signed<'_> = read(first.full_data())?;
-    let list: RevocationList<'_> = read(signed.content.full_data())?;
-    let revoked = list.revoked.into_iter().flatten();
-    Some(revoked.map(|one| without_zeros(one.serial.as_bytes()).to_vec()).collect())
+/// The serial numbers of all lists that follow each other in DER. As in Go, other bytes may come after them.
+fn serials_in(mut der: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
+    let mut serials = BTreeSet::new();
+    loop {
+        let (first, rest) = asn1::strip_tlv(der).ok()?;
+        let signed: Signed<'_> = read(first.full_data())?;
+        let list: RevocationList<'_> = read(signed.content.full_data())?;
+        let revoked = list.revoked.into_iter().flatten();
+        serials.extend(revoked.map(|one| without_zeros(one.serial.as_bytes()).to_vec()));
+        if rest.first() != Some(&SEQUENCE) {
+            return Some(serials);
+        }
+        der = rest;
+    }
 }

@@ -2,7 +2,7 @@
 
 use crate::identity::passwords::PASSWORD_BYTES_MAX;
 use keel_host::Logger;
-use keel_host::text::{invisible_end, without_marks};
+use keel_host::text::{decode, invisible_end};
 use secrecy::{ExposeSecret, SecretString};
 
 /// A password that can be hashed.
@@ -33,8 +33,7 @@ impl RootPassword {
     ///
     /// As [`new`](RootPassword::new), or the file has an unknown encoding.
     pub fn from_file_content(content: &[u8]) -> Result<RootPassword, String> {
-        let content = without_marks(content);
-        let text = str::from_utf8(&content).map_err(|_| "the password must be saved as UTF-8")?;
+        let text = decode(content).exact().map_err(|error| error.to_string())?;
         RootPassword::new(text.trim_end_matches(['\r', '\n']).to_owned())
     }
 
