@@ -11,6 +11,8 @@ mod layout;
 #[cfg(unix)]
 mod lock_file;
 #[cfg(unix)]
+mod readable;
+#[cfg(unix)]
 mod server;
 pub(crate) mod stand_ins;
 #[cfg(unix)]
@@ -47,6 +49,10 @@ pub const LOCK_FILE: &str = "keel.lock";
 pub(crate) const MEMBER_DIR: &str = "member";
 pub(crate) const LOG_DIR: &str = "member/log";
 pub(crate) const STATE_DIR: &str = "member/state";
+
+/// It exists while a repair is unfinished, so that the member has no state to restart from.
+#[cfg(unix)]
+pub(crate) const REPAIR_MARKER: &str = "repair-unfinished";
 
 /// Pause between attempts to take a lock, and their number: the process that holds it may be about
 /// to exit.
@@ -257,6 +263,8 @@ fn lock_failure(flag: &str, path: &Path, error: TryLockError) -> Failure {
             "{flag}: another process holds the lock of {at}: stop it, or name another directory"
         ))
         .with_kind(FailureKind::InUse),
-        TryLockError::Error(error) => Failure::new(format!("{flag}: cannot lock {at}: {error}")),
+        TryLockError::Error(error) => Failure::new(format!(
+            "{flag}: cannot lock {at}: {error}; use a file system with working locks"
+        )),
     }
 }

@@ -1,6 +1,7 @@
 //! The data directory of an etcd member that is stopped.
 
 use crate::data_dir::is_stand_in_file;
+use crate::data_dir::volume::exists;
 use crate::mapped::map_locked;
 use crate::offline::lock;
 use bytes::Bytes;
@@ -132,7 +133,7 @@ impl EtcdDir {
             index.map_err(|damage| Failure::new(format!("{}: {damage}", path.display())))?;
         if let Some(newer) = newer_database(wal, index) {
             let beside = self.path_of(EtcdFile::NewDatabase(newer));
-            if beside.exists() {
+            if exists(&beside)? {
                 return map_etcd_file(&beside, patience);
             }
         }

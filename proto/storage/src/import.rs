@@ -2,7 +2,7 @@
 
 use crate::data_dir::change::{DirChange, make_all};
 use crate::data_dir::failed_start::remove_blank_database;
-use crate::data_dir::volume::{copies_home, finish_move, rename};
+use crate::data_dir::volume::{copies_home, exists, finish_move, rename};
 use crate::data_dir::{
     Layout, LockWait, MEMBER_DIR, lock_for_server, log_waiting_once, segments_in, stand_ins,
     sync_dir,
@@ -25,6 +25,7 @@ pub fn claim_etcd_files(
     logger: &Logger,
 ) -> Result<(), Failure> {
     finish_move(&dir.join(MEMBER_DIR))?;
+    Layout { dir, logs }.check_readable()?;
     let etcds = EtcdDir::of(dir, logs);
     if etcds.log_files().is_empty() {
         stand_ins::repair_database(dir, logs)?;
@@ -56,10 +57,10 @@ pub fn claim_etcd_files(
 /// Completes or drops an import that a version up to 0.2.0 was building in `import.tmp`, and in `logs`.
 fn end_legacy_import(dir: &Path, logs: Option<&Path>) -> Result<(), Failure> {
     let (member, staging) = (dir.join(MEMBER_DIR), dir.join("import.tmp"));
-    if !staging.exists() {
+    if !exists(&staging)? {
         return Ok(());
     }
-    if staging.join("done").exists() && !member.exists() {
+    if exists(&staging.join("done"))? && !exists(&member)? {
         rename(&staging.join(MEMBER_DIR), &member)?;
     } else if let Some(logs) = logs {
         segments_in(logs)?.into_iter().try_for_each(|(_, path)| DirChange::Remove(path).make())?;

@@ -2,6 +2,7 @@
 //! whole.
 
 use crate::EtcdDir;
+use crate::data_dir::volume::exists;
 use crate::data_dir::{LOCK_FILE, LOG_DIR, Layout, LayoutError, STATE_DIR};
 use crate::mapped::{create_spill, map_locked};
 pub use crate::new_data_dir::{NewDataDir, StateSpill};
@@ -46,21 +47,26 @@ fn lock_dir(dir: &Path, patience: Duration) -> io::Result<Vec<fs::File>> {
 /// Takes a shared lock on a directory's lock file: Windows locks no directories.
 #[cfg(windows)]
 fn lock_dir(dir: &Path, patience: Duration) -> io::Result<Vec<fs::File>> {
-    let Ok(file) = fs::File::open(dir.join(LOCK_FILE)) else { return Ok(Vec::new()) };
+    let Some(file) = open_lock_file(dir)? else { return Ok(Vec::new()) };
     lock(&file, false, patience)?;
     Ok(vec![file])
 }
 
-/// Takes a shared lock on the file that a server locks for other hosts. A directory that no server
-/// has used does not contain it.
+/// Takes a shared lock on the file that a server locks for other hosts.
 #[cfg(unix)]
 fn lock_for_hosts(dir: &Path, patience: Duration) -> io::Result<Option<fs::File>> {
-    let Ok(file) = fs::File::open(dir.join(LOCK_FILE)) else { return Ok(None) };
+    let Some(file) = open_lock_file(dir)? else { return Ok(None) };
     let how = rustix::fs::FlockOperation::NonBlockingLockShared;
-    match lock_with_timeout(|| lock_record(&file, how), patience) {
-        Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(error),
-        // If the file system does not support such locks, no server holds one either.
-        Ok(()) | Err(_) => Ok(Some(file)),
+    lock_with_timeout(|| lock_record(&file, how), patience)?;
+    Ok(Some(file))
+}
+
+/// `None` in a directory that no server uses.
+fn open_lock_file(dir: &Path) -> io::Result<Option<fs::File>> {
+    match fs::File::open(dir.join(LOCK_FILE)) {
+        Ok(file) => Ok(Some(file)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(io::Error::new(error.kind(), format!("{LOCK_FILE}: {error}"))),
     }
 }
 
@@ -156,7 +162,7 @@ impl StoppedDataDir {
     ) -> Result<StoppedDataDir, Failure> {
         let mut files = BTreeMap::new();
         for (home, at) in [(LOG_DIR, layout.log_home()), (STATE_DIR, layout.state_home())] {
-            if !at.is_dir() {
+            if !exists(&at)? {
                 continue;
             }
             for entry in fs::read_dir(&at).map_err(|error| read_failure(&at, &error))? {

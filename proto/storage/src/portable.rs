@@ -2,7 +2,7 @@
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Options for a new file that only its owner may use, as etcd's are. On Windows a file gets the
 /// rights of its directory.
@@ -25,6 +25,15 @@ pub fn create_private_dir(path: &Path) -> io::Result<()> {
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     builder.recursive(true).create(path)
+}
+
+/// The path with these bytes. On Windows they are UTF-8.
+pub(crate) fn path_from_bytes(bytes: &[u8]) -> PathBuf {
+    #[cfg(unix)]
+    let path = <std::ffi::OsString as std::os::unix::ffi::OsStringExt>::from_vec(bytes.to_vec());
+    #[cfg(windows)]
+    let path = String::from_utf8_lossy(bytes).into_owned();
+    path.into()
 }
 
 /// Makes changes of a directory's entries durable. Windows has no call for that: its file system keeps

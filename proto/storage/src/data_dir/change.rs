@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 pub(crate) enum DirChange {
     CreateDir(PathBuf),
     /// Writes a file that nothing reads under this name.
-    Write(PathBuf, String),
+    Write(PathBuf, Vec<u8>),
     /// The same with the bytes of another file.
     Copy {
         from: PathBuf,
@@ -27,15 +27,18 @@ pub(crate) enum DirChange {
 
 impl DirChange {
     /// The steps that create or replace a file as a whole.
-    pub(crate) fn replace(path: PathBuf, text: String) -> [DirChange; 2] {
+    pub(crate) fn replace(path: PathBuf, content: impl Into<Vec<u8>>) -> [DirChange; 2] {
         let temporary = path.with_added_extension("tmp");
-        [DirChange::Write(temporary.clone(), text), DirChange::Rename { from: temporary, to: path }]
+        [
+            DirChange::Write(temporary.clone(), content.into()),
+            DirChange::Rename { from: temporary, to: path },
+        ]
     }
 
     pub(crate) fn make(&self) -> Result<(), DiskFailure> {
         let (action, path, made) = match self {
             DirChange::CreateDir(path) => ("make", path, create_private_dir(path)),
-            DirChange::Write(path, text) => ("write", path, write(path, text)),
+            DirChange::Write(path, content) => ("write", path, write(path, content)),
             DirChange::Copy { from, to } => {
                 ("write", to, fs::copy(from, to).and_then(|_| fs::File::open(to)?.sync_all()))
             }
@@ -51,8 +54,8 @@ pub(crate) fn make_all(changes: &[DirChange]) -> Result<(), DiskFailure> {
     changes.iter().try_for_each(DirChange::make)
 }
 
-fn write(path: &Path, text: &str) -> std::io::Result<()> {
+fn write(path: &Path, content: &[u8]) -> std::io::Result<()> {
     let mut file = private_file().write(true).create(true).truncate(true).open(path)?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(content)?;
     file.sync_all()
 }

@@ -6,6 +6,8 @@ use keel_host::disk::DiskFailure;
 use std::fs;
 use std::path::PathBuf;
 
+pub(super) const DEPLOYMENT_STAMP: &str = "keel.deployment";
+
 impl DataDir {
     pub(crate) fn deployment_stamp(&self) -> Option<u64> {
         u64::from_str_radix(fs::read_to_string(self.deployment_stamp_path()).ok()?.trim(), 16).ok()
@@ -16,6 +18,6 @@ impl DataDir {
     }
 
     fn deployment_stamp_path(&self) -> PathBuf {
-        self.path.join(MEMBER_DIR).join("keel.deployment")
+        self.path.join(MEMBER_DIR).join(DEPLOYMENT_STAMP)
     }
 }

@@ -24,7 +24,7 @@ impl Drop for FailedStartTrace {
         let member = self.dir.join(MEMBER_DIR);
         if layout.state_home().is_dir() && has_no_files(&member) && layout.check().is_ok() {
             let snap = member.join("snap");
-            let database = DirChange::Write(snap.join("db"), String::new());
+            let database = DirChange::Write(snap.join("db"), Vec::new());
             // No server needs it.
             let _ = make_all(&[DirChange::CreateDir(snap), database]);
         }

@@ -7,6 +7,7 @@
 
 use super::change::DirChange;
 use crate::entropy::unique_id;
+use crate::portable::path_from_bytes;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -72,7 +73,7 @@ impl DirIdentity {
     /// Reads the file in a directory; `None` if there is none.
     pub(super) fn read(home: &Path) -> Result<Option<DirIdentity>, IdentityError> {
         match fs::read(home.join(IDENTITY_FILE)) {
-            Ok(bytes) => DirIdentity::parse(&String::from_utf8_lossy(&bytes)).map(Some),
+            Ok(bytes) => DirIdentity::parse(&bytes).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(IdentityError::Unreadable(error)),
         }
@@ -80,19 +81,31 @@ impl DirIdentity {
 
     /// The changes that write the file in a directory.
     pub(super) fn write(&self, home: &Path) -> [DirChange; 2] {
-        DirChange::replace(home.join(IDENTITY_FILE), self.text())
+        DirChange::replace(home.join(IDENTITY_FILE), self.content())
     }
 
-    fn text(&self) -> String {
+    fn content(&self) -> Vec<u8> {
         let (_, stage) = STAGES.iter().find(|it| it.0 == self.stage).expect("each has a name");
-        let log_dir = self.log_dir.as_ref().map(|dir| format!("wal-dir {}\n", dir.display()));
-        let segment = self.segment.map(|number| format!("segment {number}\n"));
-        let optional: String = log_dir.into_iter().chain(segment).collect();
-        format!("format {FORMAT}\nid {:032x}\nstage {stage}\n{optional}", self.id)
+        let mut content =
+            format!("format {FORMAT}\nid {:032x}\nstage {stage}\n", self.id).into_bytes();
+        if let Some(dir) = &self.log_dir {
+            content.extend([b"wal-dir ", dir.as_os_str().as_encoded_bytes(), b"\n"].concat());
+        }
+        if let Some(number) = self.segment {
+            content.extend(format!("segment {number}\n").bytes());
+        }
+        content
     }
 
-    fn parse(text: &str) -> Result<DirIdentity, IdentityError> {
-        let value = |key| text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' '));
+    /// The path in it may be any bytes.
+    fn parse(content: &[u8]) -> Result<DirIdentity, IdentityError> {
+        let bytes = |key: &str| {
+            let mut lines = content.split(|byte| *byte == b'\n');
+            let rest =
+                lines.find_map(|line| line.strip_prefix(key.as_bytes())?.strip_prefix(b" "))?;
+            Some(rest.strip_suffix(b"\r").unwrap_or(rest))
+        };
+        let value = |key| str::from_utf8(bytes(key)?).ok();
         let format = value("format").and_then(|format| format.parse().ok());
         if let Some(newer) = format.filter(|&format| format > FORMAT) {
             return Err(IdentityError::NewerFormat(newer));
@@ -102,7 +115,12 @@ impl DirIdentity {
         match (format, id, stage) {
             (Some(FORMAT), Some(id), Some(&(stage, _))) => {
                 let segment = value("segment").and_then(|number| number.parse().ok());
-                Ok(DirIdentity { id, stage, log_dir: value("wal-dir").map(PathBuf::from), segment })
+                Ok(DirIdentity {
+                    id,
+                    stage,
+                    log_dir: bytes("wal-dir").map(path_from_bytes),
+                    segment,
+                })
             }
             _ => Err(IdentityError::Invalid),
         }

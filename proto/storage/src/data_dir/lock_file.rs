@@ -6,7 +6,6 @@
 
 use super::{LOCK_FILE, lock_failure, open_lock_file};
 use keel_host::Failure;
-use rustix::io::Errno;
 use std::fs::{self, TryLockError};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -17,8 +16,6 @@ use std::path::{Path, PathBuf};
 pub(super) struct LockFile {
     path: PathBuf,
     file: fs::File,
-    /// Why there is no lock, on a file system without record locks.
-    pub(super) unsupported: Option<String>,
 }
 
 impl LockFile {
@@ -32,16 +29,10 @@ impl LockFile {
         loop {
             let file = open_lock_file(flag, dir)?;
             check_mappings(flag, dir, &file)?;
-            let unsupported = match lock(&file) {
-                Ok(()) => None,
-                Err(TryLockError::Error(error)) if is_unsupported(&error) => {
-                    Some(error.to_string())
-                }
-                Err(error) => return Err(lock_failure(flag, dir, error)),
-            };
+            lock(&file).map_err(|error| lock_failure(flag, dir, error))?;
             // The file may have been removed during the wait, and the next server would lock another one.
             if !is_replaced(&path, &file) {
-                return Ok(LockFile { path, file, unsupported });
+                return Ok(LockFile { path, file });
             }
         }
     }
@@ -100,12 +91,6 @@ fn check_mappings(flag: &str, dir: &Path, file: &fs::File) -> Result<(), Failure
     Ok(())
 }
 
-/// Whether the error means that the file system does not support record locks.
-fn is_unsupported(error: &io::Error) -> bool {
-    let error = Errno::from_io_error(error);
-    matches!(error, Some(Errno::NOLCK | Errno::NOSYS | Errno::OPNOTSUPP | Errno::INVAL))
-}
-
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
@@ -118,6 +103,14 @@ mod tests {
             let checked = check_mappings("--data-dir", Path::new("d"), &file.expect("it opens"));
             assert_eq!(checked.is_err(), is_refused);
         }
+    }
+
+    #[test]
+    fn no_server_runs_without_the_lock() {
+        let dir = tempfile::tempdir().expect("there is room");
+        let unreachable = |_: &_| Err(TryLockError::Error(rustix::io::Errno::NOLCK.into()));
+        let error = LockFile::take("--data-dir", dir.path(), unreachable).expect_err("no lock");
+        assert!(error.to_string().contains("use a file system with working locks"), "{error}");
     }
 
     #[test]

@@ -69,10 +69,6 @@ impl DataDir {
             .map_err(|error| lock_failure(flag, path, error))?;
         let lock = |file: &_| lock_for_server(|how| fcntl_lock(file, how), wait, &mut on_wait);
         let lock_file = LockFile::take(flag, path, lock)?;
-        if let Some(error) = &lock_file.unsupported {
-            let fields = [("error", error.as_str().into())];
-            logger.warn("no lock keeps other hosts from using the data directory", &fields);
-        }
         let server = ServerHold { lock_file: Some(lock_file), ..ServerHold::default() };
         Ok(DataDir { server, locks: vec![dir], ..DataDir::borrowed(path, None) })
     }

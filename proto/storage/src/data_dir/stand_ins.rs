@@ -8,6 +8,7 @@
 //! While the way back to etcd is open, the real files are there instead.
 
 use super::change::{DirChange, make_all};
+use super::volume::exists;
 use super::{Layout, MEMBER_DIR};
 use keel_host::disk::DiskFailure;
 use std::fs;
@@ -138,7 +139,8 @@ fn missing(home: &Path, name: &str) -> Vec<DirChange> {
     if !home.is_dir() {
         changes.push(DirChange::CreateDir(home.to_path_buf()));
     }
-    if !home.join(name).exists() {
+    // A stand-in must never replace a file that merely cannot be looked at.
+    if matches!(exists(&home.join(name)), Ok(false)) {
         changes.extend(DirChange::replace(home.join(name), text()));
     }
     changes

@@ -2,10 +2,11 @@
 
 use super::change::make_all;
 use super::identity::DirStage;
-use super::{DataDir, Layout, LayoutError, WAL_STAND_IN, is_stand_in_file, segments_in};
+use super::{DataDir, LOCK_FILE, Layout, LayoutError, WAL_STAND_IN, is_stand_in_file, segments_in};
 use crate::EtcdDir;
 use crate::disk::{Disk, MapDisk};
 use crate::offline::{NewDataDir, StoppedDataDir};
+use crate::portable::path_from_bytes;
 use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::planner::FileOptions;
 use keel_core::{HardState, Index, NodeId, Term, Write};
@@ -443,4 +444,26 @@ fn a_quarantine_stays_on_the_volume_of_a_linked_member_also_after_a_kill() {
     move_log_to("member.damaged-1.returning");
     member.start().check().expect("the rest has returned");
     assert_eq!(member.read_offline(), VOTE);
+}
+
+#[test]
+fn a_tool_reads_no_directory_whose_lock_it_cannot_ask() {
+    let home = tempfile::tempdir().expect("there is room");
+    let member = inside(home.path());
+    std::os::unix::fs::symlink(LOCK_FILE, member.dir.join(LOCK_FILE)).expect("there is room");
+    let error =
+        StoppedDataDir::open(&member.dir, None, Duration::ZERO).expect_err("it may be in use");
+    assert!(error.to_string().contains(LOCK_FILE), "{error}");
+}
+
+#[test]
+fn a_log_is_found_at_a_path_that_is_not_utf_8() {
+    let home = tempfile::tempdir().expect("there is room");
+    let logs = home.path().join(path_from_bytes(b"f\xfcr logs"));
+    let member = TestMember::create(home.path().join("data"), Some(logs.clone()));
+    let checked = Layout { logs: None, ..member.layout() }.check();
+    assert!(
+        matches!(&checked, Err(LayoutError::LogElsewhere { there, .. }) if *there == logs),
+        "{checked:?}"
+    );
 }

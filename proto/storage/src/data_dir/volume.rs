@@ -73,6 +73,15 @@ fn is_copy(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"member."))
 }
 
+/// Unlike [`Path::exists`], it does not take an error for a missing file.
+pub(crate) fn exists(path: &Path) -> Result<bool, DiskFailure> {
+    match path.try_exists() {
+        // In data format 1, `member/snap` is a file.
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(false),
+        found => found.map_err(cannot("look for", path)),
+    }
+}
+
 pub(crate) fn entries(dir: &Path) -> Result<Vec<PathBuf>, DiskFailure> {
     match fs::read_dir(dir).and_then(|all| all.map(|entry| Ok(entry?.path())).collect()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

@@ -235,7 +235,7 @@ impl Files {
         let mut found = Vec::new();
         for home in [LOG_DIR, STATE_DIR] {
             let at = self.dir.path_of(home);
-            if !at.exists() {
+            if !volume::exists(&at)? {
                 continue;
             }
             let fail =

@@ -87,8 +87,9 @@ fn check(call: TuningCall) -> io::Result<()> {
 
 /// It reads a file, since the filter may forbid `prctl`.
 fn has_seccomp_filter() -> io::Result<bool> {
-    let status = std::fs::read_to_string("/proc/thread-self/status")?;
-    Ok(status
+    let status = std::fs::read("/proc/thread-self/status")?;
+    // The thread's name in it may be any bytes.
+    Ok(String::from_utf8_lossy(&status)
         .lines()
         .filter_map(|line| line.strip_prefix("Seccomp:"))
         .any(|mode| mode.trim() != "0"))

@@ -2,8 +2,10 @@
 
 use super::Files;
 use crate::data_dir::change::{DirChange, make_all};
-use crate::data_dir::volume::{cannot, copies_home, has_no_files, move_back, move_into, move_out};
-use crate::data_dir::{MEMBER_DIR, is_stand_in_file, segments_in, sync_dir};
+use crate::data_dir::volume::{
+    cannot, copies_home, exists, has_no_files, move_back, move_into, move_out,
+};
+use crate::data_dir::{MEMBER_DIR, REPAIR_MARKER, is_stand_in_file, segments_in, sync_dir};
 use crate::disk::quarantine::{QUARANTINED, QuarantineDir};
 use crate::etcd_dir::EtcdDir;
 use crate::portable::private_file;
@@ -13,10 +15,6 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
-
-/// A marker file: it exists while a repair is unfinished, so that the member has no state to
-/// restart from.
-const REPAIR_MARKER: &str = "repair-unfinished";
 
 impl Files {
     pub(in crate::disk) fn quarantine(&self) -> QuarantineDir {
@@ -62,7 +60,7 @@ impl Files {
         let member = self.dir.path().join(MEMBER_DIR);
         let number = number.map_or_else(|| self.last_aside(), |it| Ok(it.into()))?;
         let aside = self.member_aside(number);
-        if identity.exists() || !aside.exists() {
+        if exists(&identity)? || !exists(&aside)? {
             return Ok(());
         }
         self.forget_files();
@@ -75,11 +73,11 @@ impl Files {
 
     /// The identity leaves last and returns first. So while it is aside, the files in its place are not the log's.
     fn take_log_back(&self, logs: &Path, aside: &Path) -> Result<(), DiskFailure> {
-        if !aside.exists() {
+        if !exists(aside)? {
             return Ok(());
         }
         let identity = self.log_identity_in(aside);
-        if identity.exists() {
+        if exists(&identity)? {
             for newer in self.log_files(logs)? {
                 fs::remove_file(&newer).map_err(cannot("remove", &newer))?;
             }
@@ -126,10 +124,7 @@ impl Files {
             // This start may have written one already, which would count as lost.
             self.expected.forget(&self.dir.layout().rollback_marker());
             // No rename: `member` may be another file system.
-            make_all(&DirChange::replace(
-                self.dir.layout().rollback_marker(),
-                String::from_utf8_lossy(&setting).into(),
-            ))?;
+            make_all(&DirChange::replace(self.dir.layout().rollback_marker(), setting))?;
         }
         self.quarantine().remove_label()?;
         fs::remove_file(&mark).map_err(cannot("remove", &mark))?;
@@ -151,7 +146,8 @@ impl Files {
     fn log_files(&self, logs: &Path) -> Result<Vec<PathBuf>, DiskFailure> {
         let segments = segments_in(logs)?.into_iter().map(|(_, path)| path);
         let etcds = EtcdDir::of(self.dir.path(), Some(logs)).log_files();
-        let identity = Some(self.log_identity_in(logs)).filter(|it| it.exists());
+        let identity = self.log_identity_in(logs);
+        let identity = exists(&identity)?.then_some(identity);
         Ok(segments.chain(etcds).chain(identity).collect())
     }
 
@@ -168,8 +164,8 @@ impl Files {
     fn last_aside(&self) -> Result<u64, DiskFailure> {
         let (mut last, copies) = (0, copies_home(self.dir.path()));
         for home in self.logs_apart().into_iter().chain([copies.as_path()]) {
-            for entry in fs::read_dir(home).map_err(cannot("list", home))?.flatten() {
-                let name = entry.file_name();
+            for entry in fs::read_dir(home).map_err(cannot("list", home))? {
+                let name = entry.map_err(cannot("list", home))?.file_name();
                 let number =
                     name.to_str().and_then(|it| it.split_once(QUARANTINED)?.1.parse().ok());
                 last = last.max(number.map_or(0, |it: u32| it.into()));
