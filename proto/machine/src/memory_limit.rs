@@ -1,7 +1,11 @@
 //! The budget for the memory of clients, and the process's own limit from which it follows.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::{fs, io};
 
 /// The part of the process's memory that clients get. The rest is for the index, the newest changes and the
 /// cache of the state files.
@@ -89,40 +93,57 @@ fn share_of_limit() -> Option<usize> {
     Some(process_limit()? / SHARE)
 }
 
-/// `None` if nothing can be read, as when the process has run out of descriptors.
+/// `None` if nothing could ever be read.
 pub(crate) fn process_limit() -> Option<usize> {
-    let limit = memory_limit(|path| std::fs::read_to_string(path).ok());
+    static LAST: AtomicU64 = AtomicU64::new(u64::MAX);
+    let limit = limit_after(LAST.load(Relaxed), |path| fs::read(path));
+    LAST.store(limit, Relaxed);
     (limit < u64::MAX).then(|| usize::try_from(limit).unwrap_or(usize::MAX))
 }
 
+/// The limit now. It does not rise while a file cannot be read, as when the process has run out of descriptors.
+fn limit_after(last: u64, read: impl Fn(&Path) -> io::Result<Vec<u8>>) -> u64 {
+    let mut most = u64::MAX;
+    let limit = memory_limit(|path| {
+        let content = read(path);
+        if content.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
+            most = last;
+        }
+        content.ok()
+    });
+    limit.min(most)
+}
+
 /// The least of the machine's memory, the limit of the process's data, and those of its cgroups.
-fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> u64 {
-    let number_after = |file: &str, name: &str| {
-        let text = read(Path::new(file))?;
-        text.lines().find_map(|line| {
+fn memory_limit(mut read: impl FnMut(&Path) -> Option<Vec<u8>>) -> u64 {
+    // The name of a group may be any bytes.
+    let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
+    let mut number_after = |file: &Path, name: &str| {
+        String::from_utf8_lossy(&read(file)?).lines().find_map(|line| {
             line.strip_prefix(name)?.split_whitespace().next()?.parse::<u64>().ok()
         })
     };
-    let machine = number_after("/proc/meminfo", "MemTotal:").map(|kib| kib.saturating_mul(1024));
-    let mut limits = vec![machine, number_after("/proc/self/limits", "Max data size")];
-    for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
-        let (root, files, group): (_, &[&str], _) = match line.splitn(3, ':').collect::<Vec<_>>()[..]
-        {
-            [_, "", group] => ("/sys/fs/cgroup", &["memory.max", "memory.high"], group),
-            [_, controllers, group] if controllers.split(',').any(|name| name == "memory") => {
-                // A container cannot see the groups above its own, but this has the least of their limits.
-                limits.push(number_after(
-                    "/sys/fs/cgroup/memory/memory.stat",
-                    "hierarchical_memory_limit ",
-                ));
-                ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"], group)
-            }
-            _ => continue,
+    let machine = number_after(Path::new("/proc/meminfo"), "MemTotal:");
+    let data = number_after(Path::new("/proc/self/limits"), "Max data size");
+    let mut limits = vec![machine.map(|kib| kib.saturating_mul(1024)), data];
+    for line in groups.split(|byte| *byte == b'\n') {
+        let fields: Vec<_> = line.splitn(3, |byte| *byte == b':').collect();
+        let [_, controllers, group] = fields[..] else { continue };
+        let (root, files): (_, &[&str]) = if controllers.is_empty() {
+            ("/sys/fs/cgroup", &["memory.max", "memory.high"])
+        } else if controllers.split(|byte| *byte == b',').any(|name| name == b"memory") {
+            // A container cannot see the groups above its own, but this has the least of their limits.
+            let statistics = Path::new("/sys/fs/cgroup/memory/memory.stat");
+            limits.push(number_after(statistics, "hierarchical_memory_limit "));
+            ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
+        } else {
+            continue;
         };
         // A container may see its own group as the root.
-        for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            let limit = |file| read(&Path::new(root).join(group).join(file))?.trim().parse().ok();
-            limits.extend(files.iter().map(limit));
+        let group = OsStr::from_bytes(group.strip_prefix(b"/").unwrap_or(group));
+        for group in Path::new(group).ancestors() {
+            let dir = Path::new(root).join(group);
+            limits.extend(files.iter().map(|file| number_after(&dir.join(file), "")));
         }
     }
     limits.into_iter().flatten().min().unwrap_or(u64::MAX)
@@ -142,6 +163,22 @@ mod tests {
                     is_named
                 );
             }
+        }
+    }
+
+    #[test]
+    fn an_error_in_reading_does_not_lift_the_limit() {
+        use io::ErrorKind::{NotFound, OutOfMemory};
+        let table =
+            [(Ok("500"), 500), (Ok("max"), 1024), (Err(NotFound), 1024), (Err(OutOfMemory), 400)];
+        for (of_group, expected) in table {
+            let read = |path: &Path| match path.as_os_str().as_bytes() {
+                b"/proc/meminfo" => Ok(b"MemTotal: 1 kB".into()),
+                b"/proc/self/cgroup" => Ok(b"0::/f\xfcr\n".into()),
+                b"/sys/fs/cgroup/f\xfcr/memory.max" => Ok(of_group?.into()),
+                _ => Err(NotFound.into()),
+            };
+            assert_eq!(limit_after(400, read), expected, "{of_group:?}");
         }
     }
 

@@ -36,7 +36,8 @@ struct ProcessMeter {
 
 impl ProcessMeter {
     fn measure(&mut self) -> ProcessUsage {
-        let heap = || heap_bytes(&fs::read_to_string("/proc/self/status").ok()?);
+        // The name of the process in it may be any bytes.
+        let heap = || heap_bytes(&String::from_utf8_lossy(&fs::read("/proc/self/status").ok()?));
         let reads_limit = self.measures_heap && self.reviews.is_multiple_of(REVIEWS_PER_LIMIT);
         self.reviews += 1;
         ProcessUsage {
