@@ -17,11 +17,13 @@ use tokio::net::TcpStream;
 /// Timeout for connecting, including the TLS handshake.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 
+const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
+
 /// The flags that name the endpoints.
 #[derive(Debug, Args)]
 pub(super) struct EndpointFlags {
-    /// gRPC endpoints of the cluster, separated by commas
-    #[arg(long, value_delimiter = ',', action = ArgAction::Append, default_value = "127.0.0.1:2379")]
+    /// gRPC endpoints of the cluster, separated by commas; without --discovery-srv, 127.0.0.1:2379 by default
+    #[arg(long, value_delimiter = ',', action = ArgAction::Append)]
     endpoints: Vec<String>,
     /// Domain whose DNS SRV records name the endpoints
     #[arg(long, default_value = "")]
@@ -53,6 +55,11 @@ impl Endpoint {
 }
 
 impl EndpointFlags {
+    /// Whether the certificates of discovered endpoints are verified.
+    pub(super) fn verifies_discovery(&self) -> bool {
+        !self.discovery_srv.is_empty() && !self.insecure_discovery
+    }
+
     /// Finds the endpoints. Discovered ones need a certificate of the domain, signed by
     /// `authorities` if given, unless `--insecure-discovery` is set. Blocks during the DNS query.
     ///
@@ -67,6 +74,8 @@ impl EndpointFlags {
         let mut found = Vec::new();
         if !self.discovery_srv.is_empty() {
             found = self.of_domain(authorities, logger).await?;
+        } else if self.endpoints.is_empty() {
+            found.push(Endpoint::plain(DEFAULT_ENDPOINT));
         }
         if found.is_empty() {
             let written = self.endpoints.iter().map(|endpoint| endpoint.trim());
@@ -99,7 +108,7 @@ impl EndpointFlags {
             logger.info(text, &[("srv-server", domain.into()), ("endpoints", urls.into())]);
         };
         log_endpoints("discovered cluster from SRV", &found);
-        if self.insecure_discovery {
+        if !self.verifies_discovery() {
             return Ok(found);
         }
         let flags = TlsFlags {

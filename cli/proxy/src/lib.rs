@@ -102,7 +102,7 @@ fn run(command: ProxyCommand) -> Result<(), ExitError> {
 fn logger(level: Level) -> Logger {
     let logger =
         Logger::new(level, LogFormat::Json, Clock::machine(), vec![Box::new(io::stderr())]);
-    let words: Vec<String> = std::env::args().collect();
+    let words: Vec<String> = std::env::args_os().map(|word| word.display().to_string()).collect();
     logger.info("Running: ", &[("args", words.into())]);
     logger
 }

@@ -5,7 +5,8 @@ use clap::Args;
 use keel_host::logger::Level;
 use keel_tools::command_line;
 use keel_tools::exit::ExitError;
-use std::path::PathBuf;
+use keel_wire::messages::urls::target;
+use std::ffi::OsString;
 use std::time::Duration;
 
 /// The flags of the gRPC proxy.
@@ -36,7 +37,7 @@ pub(crate) struct GrpcProxy {
     pub(super) namespace: String,
     /// Directory for self-signed certificates
     #[arg(long, default_value = "default.proxy")]
-    pub(super) data_dir: PathBuf,
+    pub(super) data_dir: OsString,
     /// Maximum size of a message to the cluster, in bytes
     #[arg(long, default_value_t = 1572864)]
     pub(super) max_send_bytes: i64,
@@ -88,7 +89,7 @@ pub(crate) struct GrpcProxy {
     /// CA certificates that verify client certificates, a PEM file; clients then need a certificate
     #[arg(long, default_value = "")]
     pub(super) trusted_ca_file: String,
-    /// Revocation list for client certificates, a DER file
+    /// Revocation list for client certificates, a DER or PEM file
     #[arg(long, default_value = "")]
     pub(super) client_crl_file: String,
     /// Use a self-signed certificate for client connections
@@ -152,6 +153,34 @@ impl GrpcProxy {
                  log slow requests",
             ));
         }
-        Ok(())
+        self.check_protections()
+    }
+
+    /// Refuses a setting of TLS that would protect nothing.
+    fn check_protections(&self) -> Result<(), ExitError> {
+        let has_tls = self.auto_tls || !self.cert_file.is_empty() || !self.key_file.is_empty();
+        let tuning = [
+            ("--listen-cipher-suites", !self.listen_cipher_suites.is_empty()),
+            ("--tls-min-version", !matches!(self.tls_min_version.as_str(), "" | "TLS1.2")),
+            ("--tls-max-version", !self.tls_max_version.is_empty()),
+        ];
+        let tuned = tuning.into_iter().find_map(|(flag, is_set)| is_set.then_some(flag));
+        let is_unverified = self.insecure_skip_tls_verify && !self.named.verifies_discovery();
+        let line = if let Some(flag) = tuned.filter(|_| !has_tls) {
+            format!("{flag} needs TLS for clients: add --cert-file and --key-file, or leave it out")
+        } else if !self.client_crl_file.is_empty() && self.trusted_ca_file.is_empty() {
+            String::from(
+                "--client-crl-file needs --trusted-ca-file: without it, no client shows a certificate",
+            )
+        } else if !self.cacert.is_empty() && is_unverified {
+            String::from("--insecure-skip-tls-verify turns --cacert off: leave one of them out")
+        } else if has_tls && !self.metrics_addr.is_empty() && target(&self.metrics_addr).is_none() {
+            String::from(
+                "--metrics-addr does not say whether it has TLS: begin it with https:// or http://",
+            )
+        } else {
+            return Ok(());
+        };
+        Err(ExitError::new(line))
     }
 }

@@ -34,7 +34,7 @@ use keel_transport::gate::RequestClass;
 use keel_transport::listener::ListenAddress;
 use keel_transport::timing::{SlowThresholds, Timing};
 use keel_wire::messages::urls::{socket_path, split_host_port, target};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +57,7 @@ impl GrpcProxy {
         let urls: Vec<String> = endpoints.into_iter().map(|endpoint| endpoint.url).collect();
         let tls = self.secure()?;
         tls.log_to(&logger);
+        self.check_endpoints(&urls, &tls)?;
         let bytes = client_memory(self.client_memory_bytes, REQUEST_MAX).map_err(ExitError::new)?;
         let budget = ClientBudget::new(bytes);
         budget.admission().limit_connections(assumed_connections());
@@ -149,6 +150,22 @@ impl GrpcProxy {
         TlsSettings::of(flags)
     }
 
+    /// Refuses an endpoint in plaintext beside the files for TLS.
+    fn check_endpoints(&self, urls: &[String], tls: &TlsSettings) -> Result<(), ExitError> {
+        if self.cert.is_empty() && self.cacert.is_empty() {
+            return Ok(());
+        }
+        for url in urls {
+            if tls.address(url)?.tls.is_none() {
+                return Err(ExitError::new(format!(
+                    "the endpoint {url} has no TLS, so --cacert and --cert cannot protect it: \
+                     use https://, or leave them out"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     fn bounds(&self) -> Bounds {
         let size = |bytes| usize::try_from(bytes).ok().filter(|bytes| *bytes > 0);
         let probe = Some(self.dial_keepalive_time).filter(|every| !every.is_zero());
@@ -200,8 +217,10 @@ impl GrpcProxy {
             let why = "selfSignedCertValidity is invalid,it should be greater than 0";
             return Err(ExitError::new(why));
         }
-        let (dir, host) =
-            (self.data_dir.join("fixtures").join("proxy"), split_host_port(&self.listen_addr).0);
+        let (dir, host) = (
+            Path::new(&self.data_dir).join("fixtures/proxy"),
+            split_host_port(&self.listen_addr).0,
+        );
         let own = SelfSigned::in_dir(&dir, &[host.to_owned()], years)?;
         Ok(own.pair)
     }

@@ -110,11 +110,11 @@ impl Upstream {
     }
 
     /// Replaces the endpoints, and returns whether they differ; connections to those that stay are
-    /// kept.
+    /// kept. If all had TLS, those without it are left out: a member list must not turn TLS off.
     ///
     /// # Errors
     ///
-    /// An endpoint is invalid; then nothing has changed.
+    /// An endpoint is invalid, or none is left; then nothing has changed.
     pub(super) fn follow(&self, urls: &[String]) -> Result<bool, ExitError> {
         let before = self.members.borrow().clone();
         let member = |url: &String| {
@@ -125,9 +125,17 @@ impl Upstream {
             let (open, dialing, away, sickness) = Default::default();
             Ok(Rc::new(UpstreamMember { url: url.clone(), address, open, dialing, away, sickness }))
         };
-        let members = urls.iter().map(member).collect::<Result<Vec<_>, ExitError>>()?;
+        let mut members = urls.iter().map(member).collect::<Result<Vec<_>, ExitError>>()?;
+        let has_tls = |member: &Rc<UpstreamMember>| member.address.tls.is_some();
+        if !before.is_empty() && before.iter().all(has_tls) {
+            members.retain(has_tls);
+            if members.is_empty() {
+                return Err(ExitError::new("no member advertises a client URL with TLS"));
+            }
+        }
+        let differs = !before.iter().map(|old| &old.url).eq(members.iter().map(|new| &new.url));
         self.members.replace(members);
-        Ok(before.iter().map(|member| &member.url).ne(urls))
+        Ok(differs)
     }
 
     /// The number of endpoints.
@@ -359,5 +367,37 @@ impl UpstreamMember {
         let response = sender.send_request(request).await.map_err(io::Error::other)?;
         let body = Limited::new(response.into_body(), PAGE_MAX).collect().await;
         Ok(body.map_err(io::Error::other)?.to_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keel_tools::connection::TlsFlags;
+
+    #[test]
+    fn a_member_list_does_not_turn_tls_off() {
+        let urls = |text: &str| text.split(',').map(String::from).collect::<Vec<_>>();
+        for (first, listed, expected) in [
+            ("https://a:1", "http://b:1,https://c:1", "https://c:1"),
+            ("https://a:1", "http://b:1", "https://a:1"),
+            ("http://a:1", "http://b:1,https://c:1", "http://b:1,https://c:1"),
+        ] {
+            let flags = TlsFlags {
+                cert: None,
+                key: None,
+                cacert: None,
+                plain: true,
+                blind: false,
+                domain: None,
+            };
+            let secure = TlsSettings::of(flags).expect("it has no files");
+            let bounds =
+                Bounds { send: 1, receive: 1, probe: None, patience: Duration::ZERO, idle: false };
+            let upstream = Upstream::new(&urls(first), secure, bounds).expect("it is valid");
+            assert_eq!(upstream.follow(&urls(listed)).is_ok(), first != expected);
+            let used: Vec<_> = upstream.in_turn().iter().map(|member| member.url.clone()).collect();
+            assert_eq!(used, urls(expected));
+        }
     }
 }
