@@ -5,6 +5,7 @@ use super::deadline::Deadline;
 use super::ports::ClaimedPorts;
 use super::rpc::call;
 use keel_wire::messages::pb::etcdserverpb as pb;
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -143,12 +144,12 @@ impl Launch {
     pub fn command(&self) -> Command {
         let Launch { name, binary, cpus, client, cluster, state, extra, under, .. } = self;
         let (client, peer) = (format!("http://{client}"), self.peer_url());
-        let mut words = under.clone();
+        let mut words: Vec<&OsStr> = under.iter().map(OsStr::new).collect();
         if let Some(cpus) = cpus {
-            words.extend(["taskset", "-c", cpus].map(String::from));
+            words.extend(["taskset", "-c", cpus].map(OsStr::new));
         }
-        words.push(binary.display().to_string());
-        let mut command = Command::new(&words[0]);
+        words.push(binary.as_os_str());
+        let mut command = Command::new(words[0]);
         if extra.iter().any(|flag| flag.starts_with("--runtime")) {
             // A flag that is set twice is an error, and etcd does not know this one.
             command.env_remove("ETCD_RUNTIME");

@@ -6,7 +6,8 @@ use super::inspect::Inspect;
 use super::new_member::NewMemberArgs;
 use clap::{Args as ClapArgs, Parser, Subcommand};
 use keel_tools::command_line;
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// An offline administration tool for the files of etcd and keel
@@ -41,7 +42,7 @@ pub(super) enum UtlCommand {
     Defrag {
         /// Data directory of the member; required
         #[arg(long)]
-        data_dir: String,
+        data_dir: PathBuf,
         #[arg(hide = true)]
         words: Vec<String>,
     },
@@ -53,10 +54,9 @@ pub(super) enum UtlCommand {
     /// Prints the hash of the key history in a data directory or database file
     Hashkv {
         /// Data directory or database file
-        words: Vec<String>,
-        /// WAL directory, if it is not in the data directory
-        #[arg(long)]
-        wal_dir: Option<String>,
+        words: Vec<OsString>,
+        #[command(flatten)]
+        wal_dir: WalDirArg,
         /// Hash the history up to this revision; 0 means the latest
         #[arg(long, default_value_t = 0)]
         rev: i64,
@@ -80,6 +80,21 @@ pub(super) enum UtlCommand {
     Migrate(Migrate),
 }
 
+/// Where the log of the member is.
+#[derive(Debug, ClapArgs)]
+pub(super) struct WalDirArg {
+    /// WAL directory, if it is not in the data directory
+    #[arg(long)]
+    wal_dir: Option<OsString>,
+}
+
+impl WalDirArg {
+    /// As in etcd, an empty value is none.
+    pub(super) fn path(&self) -> Option<&Path> {
+        self.wal_dir.as_ref().filter(|dir| !dir.is_empty()).map(Path::new)
+    }
+}
+
 /// Subcommands of `snapshot`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Snapshot {
@@ -87,9 +102,8 @@ pub(super) enum Snapshot {
     Status {
         /// Snapshot file or data directory, - for standard input, or a URL such as s3://BUCKET/PATH
         words: Vec<String>,
-        /// WAL directory, if it is not in the data directory
-        #[arg(long)]
-        wal_dir: Option<String>,
+        #[command(flatten)]
+        wal_dir: WalDirArg,
     },
     /// Restores a snapshot to the data directory of a new cluster's member
     Restore(Box<Restore>),
@@ -101,12 +115,11 @@ pub(super) enum Snapshot {
 #[derive(Debug, ClapArgs)]
 pub(super) struct Salvage {
     /// keel data directory, which may be damaged
-    pub(super) data_dir: String,
+    pub(super) data_dir: PathBuf,
     /// Snapshot file to create
-    pub(super) file: String,
-    /// WAL directory, if it is not in the data directory
-    #[arg(long)]
-    pub(super) wal_dir: Option<String>,
+    pub(super) file: PathBuf,
+    #[command(flatten)]
+    pub(super) wal_dir: WalDirArg,
     /// Skip the damaged parts of a checkpoint if that gives a newer state; their keys will be missing or
     /// stale
     #[arg(long)]
@@ -133,16 +146,15 @@ pub struct Restore {
 pub(super) struct Migrate {
     /// Data directory to migrate; required
     #[arg(long)]
-    pub(super) data_dir: String,
+    pub(super) data_dir: PathBuf,
     /// Target version of etcd as X.Y, at least 3.5; required
     #[arg(long)]
     pub(super) target_version: String,
-    /// WAL directory, if it is not in the data directory
-    #[arg(long)]
-    pub(super) wal_dir: Option<String>,
+    #[command(flatten)]
+    pub(super) wal_dir: WalDirArg,
     /// Write an etcd data directory here; only for a keel data directory
     #[arg(long)]
-    pub(super) output_dir: Option<String>,
+    pub(super) output_dir: Option<PathBuf>,
     /// Set the version even if the migration fails
     #[arg(long)]
     pub(super) force: bool,

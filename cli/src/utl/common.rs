@@ -9,7 +9,9 @@ use keel_storage::encryption::Identities;
 use keel_tools::archive::catalog::{ArchiveArgs, Catalog};
 use keel_tools::decryption;
 use keel_tools::exit::ExitError;
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// What every command needs.
@@ -63,6 +65,12 @@ impl Common {
     }
 }
 
+/// Whether nothing proves that a path is free.
+pub(super) fn may_exist(path: &Path) -> bool {
+    let is_missing = |kind| matches!(kind, ErrorKind::NotFound | ErrorKind::NotADirectory);
+    !path.symlink_metadata().is_err_and(|error| is_missing(error.kind()))
+}
+
 /// etcd's name of an alarm.
 pub(super) fn alarm_name(alarm: AlarmKind) -> &'static str {
     match alarm {
@@ -72,6 +80,6 @@ pub(super) fn alarm_name(alarm: AlarmKind) -> &'static str {
 }
 
 /// etcd's error for a command that takes exactly one argument.
-pub(super) fn exactly_one(words: &[String], command: &'static [&'static str]) -> ExitError {
+pub(super) fn exactly_one(words: &[OsString], command: &'static [&'static str]) -> ExitError {
     ExitError::new(format!("accepts 1 arg(s), received {}", words.len())).with_usage(command)
 }

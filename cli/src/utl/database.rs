@@ -2,7 +2,7 @@
 
 use super::common::{Common, exactly_one};
 use super::report::{Report, ReportFormat};
-use super::source::{Source, database_of, size_of};
+use super::source::{SMALLEST, Source, database_of, size_of};
 use keel_core::mvcc;
 use keel_storage::offline::{lock, map_open};
 use keel_storage::portable::{private_file, sync_dir};
@@ -13,13 +13,12 @@ use keel_tools::snapshot_location::SnapshotLocation;
 use keel_tools::{go_errors, progress};
 use keel_wire::files::bbolt::{self, SummaryBuilder, Survey, Trailer};
 use keel_wire::files::restored_dir::{RESTORED_TRANSACTION, has_mark};
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::Instant;
 
-/// Two pages, which every database has: etcd does not read a shorter file.
-const SMALLEST: u64 = 8192;
 /// Bytes per write.
 const PIECE: usize = 1024 * 1024;
 /// Versions hashed between two updates of the progress bar.
@@ -36,7 +35,7 @@ pub(super) enum StatusStyle {
 pub(super) async fn status(
     common: &Common,
     words: &[String],
-    logs: Option<&str>,
+    logs: Option<&Path>,
     style: StatusStyle,
 ) -> Result<(), ExitError> {
     let [from] = words else {
@@ -104,13 +103,13 @@ pub(super) async fn status(
 
 pub(super) async fn hashkv(
     common: &Common,
-    words: &[String],
+    words: &[OsString],
     rev: i64,
-    logs: Option<&str>,
+    logs: Option<&Path>,
 ) -> Result<(), ExitError> {
     let [path] = words else { return Err(exactly_one(words, &["hashkv"])) };
     let format = ReportFormat::parse(&common.write_out)?;
-    let state = Source::open_with(common, path, logs)?.state(common).await?;
+    let state = Source::open_with(common, Path::new(path), logs)?.state(common).await?;
     let hash = hash(&state.kv, rev)?;
     let report = Report {
         heads: &["HASH", "HASH REVISION", "COMPACT REVISION"],
@@ -142,22 +141,24 @@ fn hash(view: &mvcc::KvView, revision: i64) -> Result<mvcc::Hash, ExitError> {
     Ok(hasher.hash())
 }
 
-pub(super) fn defrag(common: &Common, data_dir: &str) -> Result<(), ExitError> {
+pub(super) fn defrag(common: &Common, data_dir: &Path) -> Result<(), ExitError> {
     let done = defragmented(common, data_dir);
-    done.map_err(|error| error.wrapped(&format!("Failed to defragment etcd data[{data_dir}]")))
+    done.map_err(|error| {
+        error.wrapped(&format!("Failed to defragment etcd data[{}]", data_dir.display()))
+    })
 }
 
 /// Scripts wait for this line.
 const FINISHED: &str = "finished defragmenting directory";
 
-fn defragmented(common: &Common, data_dir: &str) -> Result<(), ExitError> {
+fn defragmented(common: &Common, data_dir: &Path) -> Result<(), ExitError> {
     let begun = Instant::now();
     if Source::open_ours(common, data_dir, None)?.is_some() {
-        common.logger.info(
-            "nothing to defragment: a running member rewrites its files by itself",
-            &[("path", data_dir.into())],
-        );
-        common.logger.info(FINISHED, &[("path", data_dir.into())]);
+        let fields = [("path", data_dir.display().to_string().into())];
+        common
+            .logger
+            .info("nothing to defragment: a running member rewrites its files by itself", &fields);
+        common.logger.info(FINISHED, &fields);
         return Ok(());
     }
     let db = database_of(data_dir);

@@ -29,7 +29,7 @@ pub(super) fn run(common: &Common, migrate: Migrate) -> Result<(), ExitError> {
     let force = migrate.force;
     let data_dir = migrate.data_dir;
     let target = parse(&migrate.target_version).map_err(ExitError::arguments)?;
-    let logs = migrate.wal_dir.as_deref();
+    let logs = migrate.wal_dir.path();
     match (Source::open_ours(common, &data_dir, logs)?, migrate.output_dir) {
         (Some(stopped), Some(out)) => {
             return home(common, MemberData::read(&stopped)?, &out, target);
@@ -38,7 +38,7 @@ pub(super) fn run(common: &Common, migrate: Migrate) -> Result<(), ExitError> {
             common.logger.info(
                 "nothing to migrate: keel's files have the same format for all versions of etcd; \
                  --output-dir writes an etcd data directory",
-                &[("data-dir", data_dir.into())],
+                &[("data-dir", data_dir.display().to_string().into())],
             );
             return Ok(());
         }
@@ -67,7 +67,7 @@ pub(super) fn run(common: &Common, migrate: Migrate) -> Result<(), ExitError> {
         common.logger.info("storage version up-to-date", &[("storage-version", version)]);
         return Ok(());
     }
-    let etcds = EtcdDir::of(Path::new(&data_dir), logs.map(Path::new));
+    let etcds = EtcdDir::of(&data_dir, logs);
     let wal = etcds.wal(common.patience).inspect_err(|failure| {
         let error = failure.to_string().into();
         common.logger.error("Failed to finalize config", &[("error", error)]);
@@ -101,18 +101,17 @@ pub(super) fn run(common: &Common, migrate: Migrate) -> Result<(), ExitError> {
 }
 
 /// Writes a data directory on which etcd of the target version starts.
-fn home(common: &Common, member: MemberData, out: &str, target: Version) -> Result<(), ExitError> {
+fn home(common: &Common, member: MemberData, out: &Path, target: Version) -> Result<(), ExitError> {
     if target > NEWEST {
         return Err(ExitError::new(format!("version {:?} is not supported", long(target))));
     }
     #[cfg(unix)]
-    let heir = super::owner::DirOwner::of(Path::new(out));
-    let written =
-        write_etcd(&common.logger, member, Path::new(out), target, stored(target).as_deref())?;
+    let heir = super::owner::DirOwner::of(out);
+    let written = write_etcd(&common.logger, member, out, target, stored(target).as_deref())?;
     #[cfg(unix)]
     super::owner::hand_over(common, heir);
     let fields = [
-        ("output-dir", out.into()),
+        ("output-dir", out.display().to_string().into()),
         ("index", written.index.0.into()),
         ("revision", written.revision.into()),
         ("entries", written.entries.into()),

@@ -67,7 +67,7 @@ async fn run(args: UtlArgs) -> Result<(), ExitError> {
     match args.command {
         UtlCommand::Archive { command } => archive::run(&common, command).await,
         UtlCommand::Snapshot { command: Snapshot::Status { words, wal_dir } } => {
-            database::status(&common, &words, wal_dir.as_deref(), StatusStyle::Current).await
+            database::status(&common, &words, wal_dir.path(), StatusStyle::Current).await
         }
         UtlCommand::Snapshot { command: Snapshot::Restore(restore) } => {
             restore::run(&common, *restore).await
@@ -76,7 +76,7 @@ async fn run(args: UtlArgs) -> Result<(), ExitError> {
             salvage::run(&common, &salvage)
         }
         UtlCommand::Hashkv { words, rev, wal_dir } => {
-            database::hashkv(&common, &words, rev, wal_dir.as_deref()).await
+            database::hashkv(&common, &words, rev, wal_dir.path()).await
         }
         UtlCommand::Defrag { data_dir, .. } => database::defrag(&common, &data_dir),
         UtlCommand::Backup(backup) => backup::run(&common, backup).await,

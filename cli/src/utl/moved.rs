@@ -6,6 +6,7 @@ use super::common::Common;
 use super::database::{self, StatusStyle};
 use super::restore;
 use keel_tools::exit::ExitError;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// etcdctl has no flag for it.
@@ -16,7 +17,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum MovedCommand {
     SnapshotRestore(Box<Restore>),
     SnapshotStatus { words: Vec<String> },
-    Defrag { data_dir: String },
+    Defrag { data_dir: PathBuf },
 }
 
 impl MovedCommand {

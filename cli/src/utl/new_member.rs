@@ -1,6 +1,6 @@
 //! The member that a restore creates: its flags, and its data directory.
 
-use super::common::{Common, alarm_name};
+use super::common::{Common, alarm_name, may_exist};
 use clap::Args;
 use keel_core::members::Cluster;
 use keel_core::node::begin_anew;
@@ -11,11 +11,12 @@ use keel_runtime_tokio::offline::advertised_as_listed;
 use keel_storage::LOCK_FILE;
 use keel_storage::offline::NewDataDir;
 use keel_tools::exit::ExitError;
-use keel_tools::progress;
+use keel_tools::{go_errors, progress};
 use keel_wire::files::bbolt::check_names;
 use keel_wire::files::restored_dir::RestoredFiles;
 use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
 use keel_wire::messages::urls;
+use std::ffi::OsString;
 use std::fs::{self, DirEntry};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,10 +31,10 @@ use super::owner::{DirOwner, hand_over};
 pub(super) struct NewMemberArgs {
     /// Data directory to create; by default the member's name with the suffix .etcd
     #[arg(long, default_value = "")]
-    data_dir: String,
+    data_dir: OsString,
     /// WAL directory to create, if outside the data directory
     #[arg(long, default_value = "")]
-    wal_dir: String,
+    wal_dir: OsString,
     /// Members of the new cluster, as name=URL pairs separated by commas
     #[arg(long, default_value = "default=http://localhost:2380")]
     initial_cluster: String,
@@ -56,7 +57,7 @@ pub(super) struct NewMemberArgs {
 
 impl NewMemberArgs {
     /// The only member of a cluster, with ids that no other copy has.
-    pub(super) fn of_copy(data_dir: String, wal_dir: String) -> NewMemberArgs {
+    pub(super) fn of_copy(data_dir: OsString, wal_dir: OsString) -> NewMemberArgs {
         let (name, url) = ("default", "http://localhost:2380");
         NewMemberArgs {
             data_dir,
@@ -98,17 +99,20 @@ impl NewMember {
         advertised_as_listed(name, &advertised, listed).await?;
         let token = &args.initial_cluster_token;
         let cluster = initial.cluster(token)?;
-        let data_dir = match args.data_dir.as_str() {
-            "" => PathBuf::from(format!("{name}.etcd")),
-            dir => PathBuf::from(dir),
+        let data_dir = match args.data_dir.is_empty() {
+            true => PathBuf::from(format!("{name}.etcd")),
+            false => PathBuf::from(&args.data_dir),
         };
-        if data_dir.exists() && !is_empty(&data_dir) {
+        // A restore that fails removes both directories, so they must be known to hold nothing.
+        if may_exist(&data_dir) && !is_empty(&data_dir) {
             let shown = data_dir.display().to_string();
             let line = format!("data-dir {shown:?} not empty or could not be read");
             return Err(ExitError::new(line));
         }
         let wal_dir = Some(&args.wal_dir).filter(|dir| !dir.is_empty()).map(PathBuf::from);
-        if let Some(dir) = wal_dir.as_ref().filter(|dir| dir.exists()) {
+        if let Some(dir) = wal_dir.as_ref().filter(|dir| may_exist(dir)) {
+            dir.try_exists()
+                .map_err(|error| go_errors::path("stat", &dir.display().to_string(), &error))?;
             let shown = dir.display().to_string();
             return Err(ExitError::new(format!("wal-dir {shown:?} exists")));
         }

@@ -26,20 +26,21 @@ use std::{fs, io};
 pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
     let Salvage { data_dir, file, wal_dir, skip_damaged } = args;
     let json = common.wants_json()?;
-    if Path::new(file).exists() {
-        return Err(ExitError::new(format!("{file} exists: name another file")));
+    let (shown_dir, shown_file) = (data_dir.display(), file.display().to_string());
+    if file.try_exists().map_err(|error| go_errors::path("write", &shown_file, &error))? {
+        return Err(ExitError::new(format!("{shown_file} exists: name another file")));
     }
     let mut is_damaged = false;
     let mut warn = |error: String| {
         is_damaged = true;
         warn_of_damage(&common.logger, &error);
     };
-    let stopped = Source::open_ours(common, data_dir, wal_dir.as_deref())?;
+    let stopped = Source::open_ours(common, data_dir, wal_dir.path())?;
     let (state, last_known) = match &stopped {
         Some(stopped) => newest_sound(stopped, &mut warn)?,
-        None => Source::read_restored(data_dir, wal_dir.as_deref())?
+        None => Source::read_restored(data_dir, wal_dir.path())?
             .map(|restored| (restored.state, restored.hard.commit))
-            .ok_or_else(|| ExitError::new(format!("{data_dir} is not a keel data directory")))?,
+            .ok_or_else(|| ExitError::new(format!("{shown_dir} is not a keel data directory")))?,
     };
     let partial = match stopped.as_ref().filter(|_| *skip_damaged) {
         Some(stopped) => newer_with_gaps(stopped, state.index, &mut warn)?,
@@ -49,18 +50,17 @@ pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
     let state = partial.unwrap_or(state);
     if state.index == Index(0) {
         return Err(ExitError::new(format!(
-            "{data_dir} holds neither a complete checkpoint nor the beginning of its log: restore \
+            "{shown_dir} holds neither a complete checkpoint nor the beginning of its log: restore \
              a backup, or try --skip-damaged"
         )));
     }
-    save(contents(&state)?, Path::new(file))
-        .map_err(|error| go_errors::path("write", file, &error))?;
+    save(contents(&state)?, file).map_err(|error| go_errors::path("write", &shown_file, &error))?;
     let (revision, left_out) = (state.kv.revision(), last_known.0.saturating_sub(state.index.0));
     if json {
         let index = state.index.0;
         return say(json!({
             "damaged": is_damaged,
-            "file": file,
+            "file": shown_file,
             "revision": revision,
             "index": index,
             "entriesLeftOut": left_out,
@@ -72,7 +72,7 @@ pub(super) fn run(common: &Common, args: &Salvage) -> Result<(), ExitError> {
         count if is_damaged => format!("later entries that are left out: at least {count}"),
         count => format!("later entries that are lost or not known as committed: {count}"),
     };
-    say(format_args!("salvaged {extent} up to revision {revision} to {file}; {rest}"))
+    say(format_args!("salvaged {extent} up to revision {revision} to {shown_file}; {rest}"))
 }
 
 /// The newest sound state, and the last entry that the files name.

@@ -22,6 +22,9 @@ use keel_wire::files::wal;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// Two pages, which every database has: etcd does not read a shorter file.
+pub(super) const SMALLEST: u64 = 8192;
+
 /// A source to read. It is locked until dropped, and never written.
 pub(super) enum Source {
     /// A database file: etcd's own, or a snapshot of keel or etcd, without the hash at its end.
@@ -36,12 +39,13 @@ impl Source {
     /// Opens a file or directory. `logs` is the log's directory if it is not in the data directory.
     pub(super) fn open_with(
         common: &Common,
-        path: &str,
-        logs: Option<&str>,
+        path: &Path,
+        logs: Option<&Path>,
     ) -> Result<Source, ExitError> {
-        let logs = logs.map(Path::new);
-        let at = without_database(Path::new(path)).unwrap_or(Path::new(path));
-        let found = std::fs::metadata(at).map_err(|error| go_errors::path("stat", path, &error))?;
+        let at = without_database(path).unwrap_or(path);
+        let shown = path.display().to_string();
+        let found =
+            std::fs::metadata(at).map_err(|error| go_errors::path("stat", &shown, &error))?;
         if !found.is_dir() {
             return database(common, at);
         }
@@ -50,7 +54,7 @@ impl Source {
         }
         let etcds = EtcdDir::of(at, logs);
         if !etcds.is_there() {
-            let line = format!("{path} is neither a database file nor a data directory");
+            let line = format!("{shown} is neither a database file nor a data directory");
             return Err(ExitError::new(line));
         }
         Ok(Source::Etcd(etcds))
@@ -59,18 +63,17 @@ impl Source {
     /// Opens a source for its log: a directory with nothing but log files is enough.
     pub(super) fn open_log(
         common: &Common,
-        path: &str,
-        logs: Option<&str>,
+        path: &Path,
+        logs: Option<&Path>,
     ) -> Result<Source, ExitError> {
-        let at = Path::new(path);
-        let found = match std::fs::read_dir(at) {
+        let found = match std::fs::read_dir(path) {
             Ok(found) => found,
             Err(_) => return Source::open_with(common, path, logs),
         };
         for name in found.filter_map(Result::ok).map(|entry| entry.file_name()) {
             let name = name.to_string_lossy();
             if wal::parse_name(&name).is_some() {
-                return Ok(Source::Etcd(EtcdDir::of(at, Some(at))));
+                return Ok(Source::Etcd(EtcdDir::of(path, Some(path))));
             }
             if File::parse(&format!("member/log/{name}")).is_some() {
                 return Source::open_with(common, path, Some(path));
@@ -129,11 +132,11 @@ impl Source {
     pub(super) async fn locate(
         common: &Common,
         from: &SnapshotLocation,
-        logs: Option<&str>,
+        logs: Option<&Path>,
     ) -> Result<Source, ExitError> {
         match receive(from, &common.identities, &std::env::temp_dir()).await? {
             Some(received) => verified(common, split_hash(received)),
-            None => Source::open_with(common, &from.to_string(), logs),
+            None => Source::open_with(common, Path::new(&from.to_string()), logs),
         }
     }
 
@@ -173,23 +176,22 @@ impl Source {
     /// Opens a data directory of keel; `None` if the path is none.
     pub(super) fn open_ours(
         common: &Common,
-        path: &str,
-        logs: Option<&str>,
+        path: &Path,
+        logs: Option<&Path>,
     ) -> Result<Option<StoppedDataDir>, ExitError> {
-        let at = Path::new(path);
-        if !at.is_dir() {
+        if !path.is_dir() {
             return Ok(None);
         }
-        open_stopped(common, at, logs.map(Path::new))
+        open_stopped(common, path, logs)
     }
 
     /// Reads a directory that a restore has left, which the commands for keel's directories take too; `None` if the
     /// path is none.
     pub(super) fn read_restored(
-        path: &str,
-        logs: Option<&str>,
+        path: &Path,
+        logs: Option<&Path>,
     ) -> Result<Option<MemberData>, ExitError> {
-        let etcds = Some(EtcdDir::of(Path::new(path), logs.map(Path::new)));
+        let etcds = Some(EtcdDir::of(path, logs));
         etcds.filter(EtcdDir::is_restored).map(|it| MemberData::import(it.copy()?)).transpose()
     }
 
@@ -218,7 +220,8 @@ impl Source {
     }
 }
 
-/// Opens a directory of keel's. Outside rollback mode, nothing relates a database of etcd's in it to keel's files.
+/// Opens a directory of keel's. Outside rollback mode, nothing relates a database of etcd's in it to keel's files, so a
+/// server refuses it too. A file that is too short for a database is a damaged stand-in.
 fn open_stopped(
     common: &Common,
     dir: &Path,
@@ -226,9 +229,14 @@ fn open_stopped(
 ) -> Result<Option<StoppedDataDir>, ExitError> {
     let Some(stopped) = StoppedDataDir::open(dir, logs, common.patience)? else { return Ok(None) };
     let database = EtcdDir::of(dir, logs).database_path();
-    if stopped.rollback_files().is_none() && database.is_file() && !is_stand_in_file(&database) {
-        let text = "reading only keel's files; the directory also has etcd's, which may be newer";
-        common.logger.warn(text, &[("path", database.display().to_string().into())]);
+    let is_database =
+        size_of(&database).is_ok_and(|bytes| bytes >= SMALLEST) && !is_stand_in_file(&database);
+    if is_database && stopped.rollback_files().is_none() {
+        return Err(ExitError::new(format!(
+            "{} holds etcd data and keel data, and rollback mode is off: either may be newer; move \
+             member/snap/db away to read keel's, or name that file to read etcd's",
+            dir.display()
+        )));
     }
     Ok(Some(stopped))
 }
@@ -260,8 +268,8 @@ fn without_database(path: &Path) -> Option<&Path> {
 }
 
 /// The path of the database in an etcd data directory.
-pub(super) fn database_of(data_dir: &str) -> PathBuf {
-    Path::new(data_dir).join("member/snap/db")
+pub(super) fn database_of(data_dir: &Path) -> PathBuf {
+    data_dir.join("member/snap/db")
 }
 
 /// Opens a database file. If it ends with a hash, that has to match.

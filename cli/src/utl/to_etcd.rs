@@ -1,5 +1,6 @@
 //! Writes a keel data directory as one on which etcd starts.
 
+use super::common::may_exist;
 use super::database::write;
 use super::directory::MemberData;
 use super::source::contents;
@@ -35,7 +36,7 @@ pub(super) fn write_etcd(
     version: Option<&str>,
 ) -> Result<WrittenDir, ExitError> {
     let shown = out.display().to_string();
-    if out.exists() && !fs::read_dir(out).is_ok_and(|mut all| all.next().is_none()) {
+    if may_exist(out) && !fs::read_dir(out).is_ok_and(|mut all| all.next().is_none()) {
         return Err(ExitError::new(format!("output-dir {shown:?} not empty or could not be read")));
     }
     let MemberData { state, owner: (cluster, me), hard, pending, etcds, .. } =

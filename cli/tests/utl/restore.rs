@@ -9,6 +9,8 @@ use keel_testing::server::Server;
 use keel_testing::tool::etcdutl;
 use keel_testing::{assert_contains, cannot_run, ours};
 use keel_wire::messages::pb::etcdserverpb as pb;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -159,4 +161,23 @@ fn what_root_restores_belongs_to_whoever_has_the_directory_above() {
         let owner = std::fs::metadata(home.join(path)).expect(path);
         assert_eq!((owner.uid(), owner.gid()), (65532, 65533), "{path}");
     }
+}
+
+#[test]
+fn a_directory_may_have_any_bytes_in_its_name() {
+    let dir = temp_dir();
+    files::write(dir.path().join("s.db"), fixtures::snapshot());
+    let run = |line: &[u8]| {
+        let words: Vec<_> = line.split(|byte| *byte == b' ').map(OsStr::from_bytes).collect();
+        etcdutl(dir.path()).ok(&words)
+    };
+    run(b"snapshot restore s.db --data-dir=f\xfcr --wal-dir l\xf6g");
+    run(b"defrag --data-dir=f\xfcr");
+    run(b"inspect state f\xfcr --wal-dir=l\xf6g");
+    run(b"backup --data-dir=f\xfcr --wal-dir=l\xf6g --backup-dir=b\xe4ckup");
+    run(b"snapshot salvage f\xfcr s\xe4ved --wal-dir=l\xf6g");
+    for name in [&b"f\xfcr"[..], b"l\xf6g", b"b\xe4ckup", b"s\xe4ved"] {
+        assert!(dir.path().join(OsStr::from_bytes(name)).exists(), "{}", name.escape_ascii());
+    }
+    assert_eq!(run(b"hashkv s\xe4ved"), run(b"hashkv s.db"));
 }

@@ -156,8 +156,9 @@ fn copies_with_different_results_are_both_kept_until_the_operator_chooses() {
         edit(&dir.join(DATABASE), "value1", |bytes| bytes[0] ^= 1);
         assert_contains(&etcdutl(dir).fails(&VERIFY), "differs from keel's own files in revision");
         files::remove_file(dir.join("data/member/keel.way-back"));
-        let warned = etcdutl(dir).run("hashkv data").stderr;
-        assert_contains(&warned, "which may be newer");
+        for words in ["hashkv data", "snapshot salvage data saved"] {
+            assert_contains(&etcdutl(dir).fails(words), "either may be newer");
+        }
         // As if etcd had written the database.
         files::write(dir.join("data/member/keel.way-back"), "imported 1 0\n");
         for error in [refused(dir).await, etcdutl(dir).fails("hashkv data")] {

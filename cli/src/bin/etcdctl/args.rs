@@ -28,6 +28,7 @@ use super::user::User;
 use super::watch::Watch;
 use clap::{CommandFactory, Parser, Subcommand};
 use keel_tools::command_line;
+use std::ffi::OsString;
 use std::fmt::Write as _;
 
 /// Prefix of the global flags' environment variables.
@@ -150,7 +151,7 @@ pub(crate) enum CtlCommand {
         cluster: bool,
         /// The same as `etcdutl defrag --data-dir`; as in etcd 3.5
         #[arg(long, hide = true, default_value = "")]
-        data_dir: String,
+        data_dir: OsString,
         #[arg(hide = true)]
         words: Vec<String>,
     },

@@ -13,7 +13,7 @@ use std::process::{Command, ExitStatus};
 /// The program could not be started, or it failed: then the error has its exit code.
 pub(super) async fn run(
     words: &[OsString],
-    environment: Vec<(&str, String)>,
+    environment: Vec<(&str, impl AsRef<OsStr>)>,
 ) -> Result<(), ExitError> {
     run_until(words, environment, std::future::pending()).await
 }
@@ -21,7 +21,7 @@ pub(super) async fn run(
 /// The same, but the program is told to end when `stop` does.
 pub(super) async fn run_until(
     words: &[OsString],
-    environment: Vec<(&str, String)>,
+    environment: Vec<(&str, impl AsRef<OsStr>)>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), ExitError> {
     let Some((program, arguments)) = words.split_first() else { return Ok(()) };

@@ -57,10 +57,12 @@ pub(super) async fn run(client: &CtlClient, output: Output, lock: Lock) -> Resul
             () = interrupted => return place.leave(client).await,
         }
     }
-    let key = String::from_utf8_lossy(&place.key).into_owned();
+    // The key is the name, which may be any bytes, and a lease id in ASCII.
+    let mut key = name.clone();
+    key.push(place.key[name.len()..].escape_ascii().to_string());
     let read = mine.header.unwrap_or_default().revision;
     let revision = if at_once { place.revision } else { read };
-    let environment = vec![("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision.to_string())];
+    let environment = vec![("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision.to_string().into())];
     let mut is_lost = false;
     let lost = async {
         session.in_doubt().await;

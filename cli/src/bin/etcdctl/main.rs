@@ -86,7 +86,7 @@ fn main() -> ExitCode {
             offline(MovedCommand::SnapshotStatus { words }, &args.global)
         }
         CtlCommand::Defrag { data_dir, .. } if !data_dir.is_empty() => {
-            offline(MovedCommand::Defrag { data_dir }, &args.global)
+            offline(MovedCommand::Defrag { data_dir: data_dir.into() }, &args.global)
         }
         _ => return remote(&matches),
     };

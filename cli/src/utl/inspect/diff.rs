@@ -14,6 +14,7 @@ use keel_tools::exit::ExitError;
 use keel_tools::object_diff;
 use serde_json::{Value, json};
 use std::cmp::Ordering;
+use std::path::{Path, PathBuf};
 
 /// Arguments of `inspect diff`.
 #[derive(Debug, Args)]
@@ -21,7 +22,7 @@ pub(crate) struct Diff {
     #[command(flatten)]
     at: StateArgs,
     /// Second data directory, database or archive; without it, two states of the first one are compared
-    other: Option<String>,
+    other: Option<PathBuf>,
     /// Time in the archive to compare with; by default the newest
     #[arg(long, value_parser = parse_time)]
     until: Option<Millis>,
@@ -54,7 +55,7 @@ pub(super) async fn run(
         return Err(ExitError::arguments("inspect diff requires a second path or --from"));
     }
     let before = diff.at.state(common).await?;
-    let after = match diff.other.as_deref().or(of_times) {
+    let after = match diff.other.as_deref().or(of_times.map(Path::new)) {
         Some(other) => {
             let part = if other == diff.at.path { diff.at.part } else { ArchivePart::default() };
             state_at(common, other, None, part, diff.until).await?

@@ -5,7 +5,7 @@
 //! snapshot on. Logins lose their tokens, which may still be valid.
 
 use super::{InspectFormat, Page, RevisionArgs};
-use crate::utl::common::Common;
+use crate::utl::common::{Common, may_exist};
 use crate::utl::source::LogEntries;
 use crate::utl::to_etcd::{LogFiles, put};
 use clap::Args;
@@ -20,7 +20,7 @@ use keel_wire::files::wal::{Snapshot, WalRecord, WalWriter, snap_file};
 use serde_json::json;
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Arguments of `inspect export`.
@@ -30,14 +30,14 @@ pub(crate) struct Export {
     at: RevisionArgs,
     /// Directory to create: an etcd data directory without a database
     #[arg(long)]
-    output_dir: String,
+    output_dir: PathBuf,
 }
 
 pub(super) fn run(common: &Common, form: InspectFormat, export: &Export) -> Result<(), ExitError> {
     let found = export.at.open_log(common)?.log(common)?;
-    let out = Path::new(&export.output_dir);
-    let shown = export.output_dir.as_str();
-    if out.exists() && !fs::read_dir(out).is_ok_and(|mut all| all.next().is_none()) {
+    let out = export.output_dir.as_path();
+    let shown = &out.display().to_string();
+    if may_exist(out) && !fs::read_dir(out).is_ok_and(|mut all| all.next().is_none()) {
         return Err(ExitError::new(format!("output-dir {shown:?} not empty or could not be read")));
     }
     if found.entries.is_empty() {

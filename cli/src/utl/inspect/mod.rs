@@ -13,6 +13,7 @@ mod users;
 mod verify;
 
 use super::archive::{self, Millis, parse_time};
+use super::args::WalDirArg;
 use super::common::Common;
 use super::source::Source;
 use clap::{Args, Subcommand};
@@ -23,6 +24,7 @@ use keel_tools::exit::ExitError;
 use keel_tools::formats;
 use keel_tools::listing::{JsonList, Page, base64, shown};
 use keel_tools::live_keys::LiveKeys;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Subcommands of `inspect`.
@@ -48,20 +50,18 @@ pub(super) enum Inspect {
 #[derive(Debug, Args)]
 pub(super) struct RevisionArgs {
     /// keel or etcd data directory, database file or snapshot
-    path: String,
-    /// WAL directory, if it is not in the data directory
-    #[arg(long)]
-    wal_dir: Option<String>,
+    path: PathBuf,
+    #[command(flatten)]
+    wal_dir: WalDirArg,
 }
 
 /// The state to inspect.
 #[derive(Debug, Args)]
 pub(super) struct StateArgs {
     /// keel or etcd data directory, database file, snapshot, or the URL of an archive
-    path: String,
-    /// WAL directory, if it is not in the data directory
-    #[arg(long)]
-    wal_dir: Option<String>,
+    path: PathBuf,
+    #[command(flatten)]
+    wal_dir: WalDirArg,
     /// Time in the archive, such as 2026-12-24T18:30:00Z or "10m ago"; by default the newest
     #[arg(long, value_parser = parse_time)]
     at: Option<Millis>,
@@ -71,42 +71,47 @@ pub(super) struct StateArgs {
 
 impl StateArgs {
     async fn state(&self, common: &Common) -> Result<Arc<Checkpoint>, ExitError> {
-        state_at(common, &self.path, self.wal_dir.as_deref(), self.part, self.at).await
+        state_at(common, &self.path, self.wal_dir.path(), self.part, self.at).await
     }
 
     /// The URL of the archive, if it is one.
     fn archive(&self) -> Option<&str> {
-        Some(self.path.as_str()).filter(|path| StorageUrl::is_url(path))
+        as_url(&self.path)
     }
+}
+
+fn as_url(path: &Path) -> Option<&str> {
+    path.to_str().filter(|text| StorageUrl::is_url(text))
 }
 
 /// The state at a path, or at a time in the archive at a URL.
 async fn state_at(
     common: &Common,
-    path: &str,
-    logs: Option<&str>,
+    path: &Path,
+    logs: Option<&Path>,
     part: ArchivePart,
     at: Option<Millis>,
 ) -> Result<Arc<Checkpoint>, ExitError> {
-    match (StorageUrl::is_url(path), at) {
-        (true, at) => archive::state_at(common, path, part, at).await,
-        (false, None) if part != ArchivePart::default() => Err(ExitError::arguments(format!(
-            "{path} is not an archive: --cluster and --line need the URL of one"
+    let shown = path.display();
+    match (as_url(path), at) {
+        (Some(url), at) => archive::state_at(common, url, part, at).await,
+        (None, None) if part != ArchivePart::default() => Err(ExitError::arguments(format!(
+            "{shown} is not an archive: --cluster and --line need the URL of one"
         ))),
-        (false, None) => Source::open_with(common, path, logs)?.state(common).await,
-        (false, Some(_)) => Err(ExitError::arguments(format!(
-            "{path} holds one state only: a time needs the URL of an archive"
+        (None, None) => Source::open_with(common, path, logs)?.state(common).await,
+        (None, Some(_)) => Err(ExitError::arguments(format!(
+            "{shown} holds one state only: a time needs the URL of an archive"
         ))),
     }
 }
 
 impl RevisionArgs {
     fn open(&self, common: &Common) -> Result<Source, ExitError> {
-        Source::open_with(common, &self.path, self.wal_dir.as_deref())
+        Source::open_with(common, &self.path, self.wal_dir.path())
     }
 
     fn open_log(&self, common: &Common) -> Result<Source, ExitError> {
-        Source::open_log(common, &self.path, self.wal_dir.as_deref())
+        Source::open_log(common, &self.path, self.wal_dir.path())
     }
 }
 

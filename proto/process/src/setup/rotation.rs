@@ -10,8 +10,10 @@ use keel_host::Time;
 use keel_host::timestamp;
 use keel_server::config::Rotation;
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -120,14 +122,14 @@ impl Backups {
     /// The path of a backup: the time is inserted before the extension.
     fn path(&self, moment: &str) -> PathBuf {
         let (stem, ending) = self.split_file_name();
-        self.log.with_file_name(format!("{stem}-{moment}{ending}"))
+        self.log
+            .with_file_name(OsStr::from_bytes(&[stem, b"-", moment.as_bytes(), ending].concat()))
     }
 
     /// The file name before and from its last dot, which may be its first character.
-    fn split_file_name(&self) -> (String, String) {
-        let name = self.log.file_name().unwrap_or_default().to_string_lossy();
-        let (stem, ending) = name.split_at(name.rfind('.').unwrap_or(name.len()));
-        (stem.to_owned(), ending.to_owned())
+    fn split_file_name(&self) -> (&[u8], &[u8]) {
+        let name = self.log.file_name().unwrap_or_default().as_bytes();
+        name.split_at(name.iter().rposition(|byte| *byte == b'.').unwrap_or(name.len()))
     }
 
     fn folder(&self) -> &Path {
@@ -168,9 +170,10 @@ impl Backups {
         for entry in fs::read_dir(self.folder())? {
             let entry = entry?;
             let name = entry.file_name();
-            let moment = name.to_str().and_then(|name| {
-                let name = name.strip_suffix(COMPRESSED).unwrap_or(name);
-                name.strip_prefix(&stem)?.strip_prefix('-')?.strip_suffix(&ending)
+            let name = name.as_bytes();
+            let name = name.strip_suffix(COMPRESSED.as_bytes()).unwrap_or(name);
+            let moment = name.strip_prefix(stem).and_then(|rest| {
+                str::from_utf8(rest.strip_prefix(b"-")?.strip_suffix(ending)?).ok()
             });
             if let Some(moment) = moment.filter(|text| is_backup_timestamp(text)) {
                 backups.entry(moment.to_owned()).or_default().push(entry.path());
@@ -293,6 +296,17 @@ mod tests {
         log.write(b"12345", DAY).expect("it is written");
         log.write(b"6", DAY).expect("it is written");
         assert_eq!(names(folder.path()), ["log", "log-1970-01-02T00-00-00.000"]);
+    }
+
+    #[test]
+    fn a_backup_has_the_bytes_of_its_files_name() {
+        let folder = tempfile::TempDir::new().expect("a folder");
+        let path = |name: &[u8]| folder.path().join(OsStr::from_bytes(name));
+        let mut log =
+            RotatingFile::open(&path(b"f\xfcr.log"), rotation(1), DAY).expect("it can be made");
+        log.write(b"1", DAY).expect("it is written");
+        log.write(b"2", DAY).expect("it is written");
+        assert!(path(b"f\xfcr-1970-01-02T00-00-00.000.log").exists());
     }
 
     #[test]

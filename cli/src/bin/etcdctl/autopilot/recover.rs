@@ -186,10 +186,14 @@ impl PeerRequest {
         own: TlsFlags<'_>,
     ) -> Result<CtlClient, ExitError> {
         let flags = [&self.peer_cacert, &self.peer_cert, &self.peer_key];
-        let [cacert, cert, key] = std::array::from_fn(|nth| {
-            let variable = || std::env::var(PEER_VARIABLES[nth]).ok();
-            flags[nth].clone().or_else(variable).filter(|file| !file.is_empty())
-        });
+        let file = |nth: usize| {
+            let name = PEER_VARIABLES[nth];
+            let variable = || std::env::var_os(name).unwrap_or_default().into_string();
+            let file = flags[nth].clone().map_or_else(variable, Ok);
+            let file = file.map_err(|_| ExitError::arguments(format!("{name} is not UTF-8")))?;
+            Ok::<_, ExitError>(Some(file).filter(|file| !file.is_empty()))
+        };
+        let [cacert, cert, key] = [file(0)?, file(1)?, file(2)?];
         let (cert, key) = match (cert.as_deref(), key.as_deref()) {
             (None, None) => (own.cert, own.key),
             (Some(cert), Some(key)) => (Some(cert), Some(key)),
