@@ -55,6 +55,11 @@ impl Endpoint {
 }
 
 impl EndpointFlags {
+    /// The endpoints that the command line names.
+    pub(super) fn given(&self) -> &[String] {
+        &self.endpoints
+    }
+
     /// Whether the certificates of discovered endpoints are verified.
     pub(super) fn verifies_discovery(&self) -> bool {
         !self.discovery_srv.is_empty() && !self.insecure_discovery

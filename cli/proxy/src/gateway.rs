@@ -42,19 +42,25 @@ pub(super) struct Gateway {
 }
 
 impl Gateway {
+    /// Refuses a flag that cannot act.
+    pub(super) fn check(&self) -> Result<(), ExitError> {
+        if !self.trusted_ca_file.is_empty() && !self.named.verifies_discovery() {
+            return Err(ExitError::new(
+                "--trusted-ca-file verifies only the endpoints of --discovery-srv, without \
+                 --insecure-discovery: leave it out, and let the members check their clients",
+            ));
+        }
+        Ok(())
+    }
+
     /// Forwards connections until it is dropped.
     ///
     /// # Errors
     ///
     /// A flag cannot act, there is no endpoint, or the address cannot be listened on.
     pub(super) async fn run(self, logger: Logger) -> Result<(), ExitError> {
+        self.check()?;
         let authorities = Some(self.trusted_ca_file.as_str()).filter(|path| !path.is_empty());
-        if authorities.is_some() && !self.named.verifies_discovery() {
-            return Err(ExitError::new(
-                "--trusted-ca-file verifies only the endpoints of --discovery-srv, without \
-                 --insecure-discovery: leave it out, and let the members check their clients",
-            ));
-        }
         let endpoints = self.named.find(authorities, &logger).await?;
         let targets = endpoints.iter().map(GatewayTarget::of).collect::<Result<Vec<_>, _>>()?;
         refuse_circles(&self.listen_addr, &targets).await?;

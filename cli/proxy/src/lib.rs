@@ -21,6 +21,7 @@ use keel_host::logger::{Level, LogFormat};
 use keel_machine::clock::Clock;
 use keel_tools::command_line;
 use keel_tools::exit::{ExitError, exit_code};
+use std::ffi::OsString;
 use std::io;
 use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};
@@ -70,6 +71,20 @@ pub fn main() -> ExitCode {
         Err(end) => return end,
     };
     exit_code("", run(args.command))
+}
+
+/// Judges a proxy's command line as its start does, without the network, and changes nothing.
+pub fn check(words: &[OsString]) -> ExitCode {
+    let checked = match command_line::parse_words::<ProxyArgs>(words) {
+        Ok((args, _)) => match args.command {
+            ProxyCommand::Gateway { command: GatewayCommand::Start(gateway) } => gateway.check(),
+            ProxyCommand::GrpcProxy { command: GrpcProxyCommand::Start(proxy) } => {
+                proxy.check_with_files()
+            }
+        },
+        Err(end) => return end,
+    };
+    exit_code("", checked)
 }
 
 fn run(command: ProxyCommand) -> Result<(), ExitError> {

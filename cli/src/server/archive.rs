@@ -101,7 +101,10 @@ mod tests {
                 &["--archive-url=file:///a", "--archive-recipients=age1"],
                 "key 1 is not a public key",
             ),
-            (&["--archive-url=file:///a", "--archive-recipients=,"], "no public key is named"),
+            (
+                &["--archive-url=file:///a", "--archive-recipients=,"],
+                "--archive-recipients is empty",
+            ),
             (&["--archive-url=/a"], "--archive-url: \"/a\" is not a URL"),
             (&["--archive-url=file:///a", "--archive-interval=0s"], "[0ns] is too short"),
             (&["--archive-url=file:///a", "--archive-retention=5s"], "is shorter than"),

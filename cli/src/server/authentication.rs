@@ -7,8 +7,12 @@ use keel_server::identity::{Authentication, TokenKind};
 use keel_tools::duration;
 use keel_tools::exit::ExitError;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// etcd ignores any other option, so a misspelt `ttl` would leave tokens valid for longer.
+const JWT_OPTIONS: [&str; 4] = ["pub-key", "priv-key", "sign-method", "ttl"];
 
 /// The value of `--auth-token`.
 #[derive(Debug)]
@@ -31,6 +35,13 @@ impl TokenOptions {
         TokenOptions::parse(flag.text()).map_err(|why| flag.invalid(why))
     }
 
+    /// The files of the keys.
+    pub(super) fn files(&self) -> impl Iterator<Item = &Path> {
+        let jwt = if let TokenOptions::Signed(jwt) = self { Some(jwt) } else { None };
+        let files = jwt.into_iter().flat_map(|jwt| [&jwt.public_file, &jwt.private_file]);
+        files.flatten().map(Path::new)
+    }
+
     fn parse(text: &str) -> Result<TokenOptions, String> {
         let invalid = || String::from("auth: invalid auth options");
         let mut words = text.split(',');
@@ -41,6 +52,11 @@ impl TokenOptions {
             if value.contains('=') || options.insert(name, value).is_some() {
                 return Err(invalid());
             }
+        }
+        let known: &[&str] = if kind == "jwt" { &JWT_OPTIONS } else { &[] };
+        if options.keys().any(|name| !known.contains(name)) {
+            let known = JWT_OPTIONS.join(", ");
+            return Err(format!("{}: only jwt has options, and they are {known}", invalid()));
         }
         match kind {
             "" => Ok(TokenOptions::None),
@@ -75,10 +91,37 @@ impl JwtOptions {
     }
 }
 
-/// As in etcd, an invalid cost does not keep the server from starting.
+/// Zero means the default. etcd also takes the default for any other invalid cost.
 pub(super) fn cost(flag: FlagText<'_>) -> Result<u32, ExitError> {
-    let cost = flag.plain()?;
-    Ok(if passwords::COSTS.contains(&cost) { cost } else { passwords::COST })
+    match flag.plain()? {
+        0 => Ok(passwords::COST),
+        cost if passwords::COSTS.contains(&cost) => Ok(cost),
+        _ => Err(flag.refused("the cost of a password must be from 4 to 31")),
+    }
+}
+
+/// Refuses a limit on the life of tokens that would not hold: `--auth-token-ttl` applies only to simple ones.
+pub(super) fn check(options: &Options) -> Result<(), ExitError> {
+    match idle_ttl(options) {
+        Some((asked, jwt)) if asked < jwt.ttl => Err(ExitError::new(format!(
+            "{} does not shorten the life of a JWT: add ttl={}s to {} in its place",
+            options.written.place(flag!("auth-token-ttl")),
+            asked.as_secs(),
+            options.written.spelling(flag!("auth-token")),
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// The flag that has no effect on these tokens, if there is one, and why.
+pub(super) fn moot(options: &Options) -> Option<(&'static str, &'static str)> {
+    idle_ttl(options).map(|_| (flag!("auth-token-ttl"), "a JWT has the ttl of --auth-token"))
+}
+
+fn idle_ttl(options: &Options) -> Option<(Duration, &JwtOptions)> {
+    let TokenOptions::Signed(jwt) = &options.auth_token else { return None };
+    let is_asked = options.written.is_changed(flag!("auth-token-ttl"));
+    options.auth_token_ttl.filter(|_| is_asked).map(|ttl| (ttl, jwt))
 }
 
 /// Seconds; `None` for the default.

@@ -2,7 +2,7 @@
 
 mod archive;
 mod desired_peers;
-mod root_password;
+pub(super) mod root_password;
 mod source;
 
 pub(super) use desired_peers::size;
@@ -92,7 +92,8 @@ pub(super) fn autopilot(options: &Options) -> Result<Option<AutopilotConfig>, Ex
 
 /// Adds the root password, and the backups with their identities.
 pub(super) fn read_files(options: &Options, config: &mut AutopilotConfig) -> Result<(), ExitError> {
-    config.root_password = root_password::read(&options.autopilot_root_password_file)?;
+    let password_file = options.autopilot_root_password_file.as_deref();
+    config.root_password = password_file.map(root_password::read).transpose()?;
     config.backups = StoredBackups::of(options, &Logger::silent())?;
     Ok(())
 }
@@ -106,7 +107,7 @@ pub(super) fn complete(
     let Some(autopilot) = &mut config.autopilot else { return Ok(()) };
     autopilot.backups = StoredBackups::of(options, logger)?;
     if let DesiredPeers::InDns(records) = DesiredPeers::of(options)? {
-        let Some(peers) = records.wait(has_begun(options).then_some(DNS_PATIENCE), logger) else {
+        let Some(peers) = records.wait(has_begun(options)?.then_some(DNS_PATIENCE), logger) else {
             logger.warn(
                 "DNS does not name all peers; keeping the cluster's own until the next start",
                 &[],
@@ -187,7 +188,13 @@ mod tests {
 
     #[test]
     fn it_is_off_without_peers() {
-        let templated = ["--autopilot-peers=", "--autopilot-size=0", "--autopilot-restore=false"];
+        let templated = [
+            "--autopilot-peers=",
+            "--autopilot-size=0",
+            "--autopilot-restore=false",
+            "--initial-cluster=a=http://localhost:2380",
+            "--name=a",
+        ];
         for args in [&[][..], &templated] {
             assert!(read(args).expect("nothing is wrong").autopilot.is_none(), "{args:?}");
         }

@@ -7,7 +7,7 @@ use super::log::logs;
 use super::remarks::{WATCH_PROGRESS_MIN, remarks};
 use super::settings::Settings;
 use super::tls::PortsTls;
-use super::{archive, authentication, autopilot, runtime, shadow};
+use super::{archive, authentication, autopilot, protection, runtime, shadow};
 use keel_core::NodeId;
 use keel_core::limits::{LEADER_PRIORITY_DEFAULT, LEADER_PRIORITY_MAX};
 use keel_core::members::Cluster;
@@ -22,6 +22,8 @@ use keel_server::telemetry::timing::SlowThresholds;
 use keel_tools::exit::ExitError;
 use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
 use serde_json::Value;
+use std::fs::File;
+use std::path::Path;
 use std::time::Duration;
 
 /// Minimum size of a recording, in bytes.
@@ -31,7 +33,7 @@ const INBOX: usize = 16_384;
 
 /// Settings that are valid, and fit each other and the data directory.
 ///
-/// `check-flags` ends here, and the chart runs it without the members' secrets. So nothing up to here changes
+/// The chart runs `check-flags` without the members' secrets. So nothing up to here changes
 /// anything, asks the network, or reads a file that a flag names.
 pub(super) struct CheckedConfig {
     pub(super) options: Options,
@@ -42,13 +44,15 @@ pub(super) struct CheckedConfig {
 
 impl CheckedConfig {
     pub(super) fn of(settings: &Settings) -> Result<CheckedConfig, ExitError> {
-        CheckedConfig::of_options(Options::of(&autopilot::overruled(settings))?)
+        let options = Options::of(&autopilot::overruled(settings))?;
+        protection::check(&options)?;
+        CheckedConfig::of_options(options)
     }
 
     pub(super) fn of_options(options: Options) -> Result<CheckedConfig, ExitError> {
         shadow::check(&options)?;
         if options.written.is_explicit(flag!("listen-client-urls"))
-            && !options.written.is_decided(flag!("advertise-client-urls"))
+            && !options.written.is_explicit(flag!("advertise-client-urls"))
         {
             return Err(ExitError::new(
                 "--advertise-client-urls is required when --listen-client-urls is set explicitly",
@@ -56,6 +60,7 @@ impl CheckedConfig {
         }
         let autopilot = autopilot::autopilot(&options)?;
         discovery::check(&options)?;
+        authentication::check(&options)?;
         archive::check(&options)?;
         runtime::check(&options)?;
         let mut config = member_config(&options, Config { autopilot, ..base_config(&options)? });
@@ -78,6 +83,27 @@ impl CheckedConfig {
         Ok(config)
     }
 
+    /// Refuses the keys, certificates and passwords that a start would, as far as their files can be opened here.
+    pub(super) fn check_files(&self) -> Result<(), ExitError> {
+        let options = &self.options;
+        let opens = |path: &Path| File::open(path).is_ok();
+        if self.tls.files().all(opens) {
+            self.tls.read_once(&self.config)?;
+        }
+        if options.auth_token.files().all(opens) {
+            authentication::tokens(options)?;
+        }
+        if let Some(path) =
+            options.autopilot_root_password_file.as_deref().filter(|path| opens(path))
+        {
+            autopilot::root_password::read(path)?;
+        }
+        if options.shadow_password_file.as_deref().is_some_and(opens) && shadow::is_on(options)? {
+            shadow::voters::login(options)?;
+        }
+        Ok(())
+    }
+
     /// What a health check needs to reach the server.
     pub(super) fn for_health_check(self) -> Config {
         let mut config = self.config.base;
@@ -93,6 +119,7 @@ fn member_config(options: &Options, base: Config) -> MemberConfig {
     config.disconnects_clients = options.disconnect_clients;
     config.compacts_at_quota = options.compact_at_quota;
     config.skips_syncs = options.unsafe_no_fsync;
+    config.peer_read_timeout = options.raft_read_timeout;
     config.owns_process = true;
     config
 }
@@ -108,7 +135,7 @@ fn base_config(options: &Options) -> Result<Config, ExitError> {
         listen_metrics: options.listen_metrics_urls.clone(),
         listen_peer: options.listen_peer_urls.clone(),
         // As in etcd, a member without data has no others to forget, and starts as without the flag.
-        initial: match options.force_new_cluster && has_begun(options) {
+        initial: match options.force_new_cluster && has_begun(options)? {
             true => InitialMembership::Alone,
             false => options.initial_cluster_state,
         },
@@ -116,7 +143,7 @@ fn base_config(options: &Options) -> Result<Config, ExitError> {
         repair_from: options.self_repair_from.clone(),
         way_back: rollback(options)?,
         stay_resident: options.memory_mlock,
-        checks: corruption_checks(options),
+        checks: corruption_checks(options)?,
         compaction_pace: compaction::pace(options),
         advertise_peer_urls: options.initial_advertise_peer_urls.clone(),
         files: FileOptions {
@@ -184,7 +211,7 @@ fn cluster(options: &Options) -> Result<(Cluster, NodeId), ExitError> {
         Ok((initial.cluster(token)?, member_id(mine, token)))
     };
     match initial.as_ref().map_err(String::clone).and_then(begins) {
-        Err(_) if has_begun(options) => {
+        Err(_) if has_begun(options)? => {
             let named = initial.and_then(|initial| initial.cluster(token));
             Ok((named.unwrap_or_default(), member_id(&options.initial_advertise_peer_urls, token)))
         }
@@ -244,16 +271,16 @@ fn memory_budget(options: &Options) -> Result<usize, ExitError> {
     .map_err(ExitError::new)
 }
 
-fn corruption_checks(options: &Options) -> CorruptionChecks {
-    CorruptionChecks {
+fn corruption_checks(options: &Options) -> Result<CorruptionChecks, ExitError> {
+    Ok(CorruptionChecks {
         // It makes each voter hash its database, and would end a shadow that has something to report.
-        at_start: options.feature_gates.on("InitialCorruptCheck") && !shadow::is_on(options),
+        at_start: options.feature_gates.on("InitialCorruptCheck") && !shadow::is_on(options)?,
         every: options.corrupt_check_time,
         compactions: match options.feature_gates.on("CompactHashCheck") {
             true => options.compact_hash_check_time,
             false => Duration::ZERO,
         },
-    }
+    })
 }
 
 pub(super) fn hash_check_time(flag: FlagText<'_>) -> Result<Duration, ExitError> {
@@ -282,6 +309,10 @@ pub(super) fn rollback_mode(flag: FlagText<'_>) -> Result<Option<RollbackSetting
 fn tracing(options: &Options) -> Result<Option<Tracing>, ExitError> {
     if !options.enable_distributed_tracing {
         return Ok(None);
+    }
+    if options.distributed_tracing_address.is_empty() {
+        let place = options.written.place(flag!("distributed-tracing-address"));
+        return Err(ExitError::new(format!("{place} is empty: name the collector")));
     }
     Ok(Some(Tracing {
         address: options.distributed_tracing_address.clone(),
@@ -336,13 +367,14 @@ mod tests {
     use crate::server::{Invocation, config};
 
     fn read(arg: &str) -> Config {
-        config(&Settings::of_line(&[arg, "--data-dir=/nowhere/data"])).expect("etcd takes it")
+        let settings = Settings::of_line(&[arg]).with("data-dir", String::from("/nowhere/data"));
+        config(&settings).expect("etcd takes it")
     }
 
     #[test]
     fn rollback_mode_has_two_names_that_must_agree() {
         let mode = |arg: &str, variable: &str| {
-            let read = Settings::read([arg.into()], [(variable.into(), "3.6".into())]);
+            let read = Settings::read([arg], [(variable.into(), "3.6".into())]);
             let Ok(Invocation::Serve(settings)) = read else { panic!("{read:?}") };
             config(&settings).map(|config| config.way_back).map_err(|error| error.line)
         };
@@ -412,7 +444,7 @@ mod tests {
             "--archive-url=file:///a --archive-recipients=/keys,age1",
             "--tls-min-version=1.3",
             "--cipher-suites=FOO",
-            "--auto-tls --self-signed-cert-validity=0",
+            "--peer-auto-tls --self-signed-cert-validity=0",
             "--listen-peer-urls=https://127.0.0.1:2380",
             "--runtime=foo",
             "--wal-commit=foo",
@@ -437,10 +469,27 @@ mod tests {
     }
 
     #[test]
+    fn a_check_refuses_a_file_that_is_there_and_of_no_use() {
+        let file = tempfile::NamedTempFile::new().expect("there is room");
+        std::fs::write(&file, b"f\xfcr").expect("there is room");
+        for line in [
+            "--peer-trusted-ca-file=@",
+            "--listen-metrics-urls=https://127.0.0.1:1 --cert-file=@ --key-file=@",
+            "--auth-token=jwt,priv-key=@,sign-method=RS256",
+            "--autopilot-peers=http://a:1,http://b:1 --autopilot-root-password-file=@",
+            "--shadow-of=a:1 --shadow-password-file=@",
+        ] {
+            let args = line.replace('@', &file.path().to_string_lossy());
+            let checked = CheckedConfig::of(&Settings::of_line(&Vec::from_iter(args.split(' '))));
+            assert!(checked.expect(line).check_files().is_err(), "{line}");
+        }
+    }
+
+    #[test]
     fn a_check_needs_no_file_and_makes_none() {
         let dir = tempfile::tempdir().expect("there is room");
         for line in [
-            "--auto-tls --peer-auto-tls --wal-dir=@/wal --recorder-dir=@/recorder",
+            "--auto-tls --listen-metrics-urls=https://127.0.0.1:1 --peer-auto-tls --wal-dir=@/wal --recorder-dir=@/recorder",
             "--log-outputs=@/log --audit-log-level=all --audit-log-outputs=@/audit",
             "--listen-peer-urls=https://127.0.0.1:1 --peer-cert-file=@/cert --peer-key-file=@/key",
             "--auth-token=jwt,priv-key=@/key,sign-method=RS256",
@@ -454,7 +503,7 @@ mod tests {
             let args =
                 format!("{line} --data-dir=@/data").replace('@', &dir.path().to_string_lossy());
             let checked = CheckedConfig::of(&Settings::of_line(&Vec::from_iter(args.split(' '))));
-            assert_eq!(checked.err(), None, "{line}");
+            assert_eq!(checked.and_then(|checked| checked.check_files()), Ok(()), "{line}");
             assert_eq!(dir.path().read_dir().expect("it is there").count(), 0, "{line}");
         }
     }

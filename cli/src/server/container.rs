@@ -3,27 +3,28 @@
 //! process.
 
 use super::settings::HEALTH;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 /// This process's arguments; a health check without flags gets those of the first process.
-pub(super) fn arguments() -> Vec<String> {
-    let mut words = std::env::args();
+pub(super) fn arguments() -> Vec<OsString> {
+    let mut words = std::env::args_os();
     let program = words.next().unwrap_or_default();
-    let mut words: Vec<String> = words.collect();
+    let mut words = Vec::from_iter(words);
     if words == [HEALTH] && std::process::id() != 1 {
         let line = std::fs::read("/proc/1/cmdline").unwrap_or_default();
-        words.extend(flags(&String::from_utf8_lossy(&line), &program));
+        words.extend(flags(&line, Path::new(&program)));
     }
     words
 }
 
 /// The arguments after the program in a command line from the kernel: an init process that the
 /// container engine puts in front has arguments of its own.
-fn flags(line: &str, program: &str) -> Vec<String> {
-    let program = Path::new(program).file_name();
-    let words = line.strip_suffix('\0').unwrap_or_default().split('\0');
-    let ahead = |word: &&str| Path::new(word).file_name() != program;
-    words.skip_while(ahead).skip(1).map(String::from).collect()
+fn flags(line: &[u8], program: &Path) -> Vec<OsString> {
+    let words = line.strip_suffix(b"\0").unwrap_or_default().split(|byte| *byte == 0);
+    let ahead = |word: &&OsStr| Path::new(word).file_name() != program.file_name();
+    words.map(OsStr::from_bytes).skip_while(ahead).skip(1).map(OsString::from).collect()
 }
 
 #[cfg(test)]
@@ -43,7 +44,11 @@ mod tests {
             ("", &[]),
         ];
         for (line, expected) in table {
-            assert_eq!(flags(line, "/usr/local/bin/etcd"), expected, "{line:?}");
+            assert_eq!(
+                flags(line.as_bytes(), Path::new("/usr/local/bin/etcd")),
+                expected,
+                "{line:?}"
+            );
         }
     }
 }

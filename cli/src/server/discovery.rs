@@ -11,7 +11,9 @@ mod registry;
 use super::flags::Options;
 use keel_storage::WAL_STAND_IN;
 use keel_tools::exit::ExitError;
-use std::fs;
+use std::fs::{self, DirEntry};
+use std::io;
+use std::path::Path;
 
 /// Refuses flags that contradict each other.
 pub(super) fn check(options: &Options) -> Result<(), ExitError> {
@@ -27,7 +29,7 @@ pub(super) fn check(options: &Options) -> Result<(), ExitError> {
         ));
     }
     match (&options.discovery_endpoints, &options.discovery_token) {
-        (Some(_), Some(_)) if !has_begun(options) => registry::check(options),
+        (Some(_), Some(_)) if !has_begun(options)? => registry::check(options),
         (Some(_), Some(_)) | (None, None) => Ok(()),
         _ => Err(ExitError::new("both --discovery-token and --discovery-endpoints must be set")),
     }
@@ -37,8 +39,8 @@ pub(super) fn check(options: &Options) -> Result<(), ExitError> {
 /// started before discovers nothing, as in etcd.
 pub(super) fn find_members(options: &mut Options) -> Result<bool, ExitError> {
     options.initial_cluster = Some(match (&options.discovery_srv, &options.discovery_token) {
-        _ if has_begun(options) => return Ok(false),
         (None, None) => return Ok(false),
+        _ if has_begun(options)? => return Ok(false),
         (Some(domain), _) => domain::members(options, domain)?,
         (None, Some(token)) => {
             options.initial_cluster_token.clone_from(token);
@@ -49,17 +51,32 @@ pub(super) fn find_members(options: &mut Options) -> Result<bool, ExitError> {
 }
 
 /// Whether there is a log, of keel or etcd: a member that failed to start may have left empty
-/// directories.
-pub(super) fn has_begun(options: &Options) -> bool {
+/// directories. A directory that cannot be read proves nothing, so that is an error.
+pub(super) fn has_begun(options: &Options) -> Result<bool, ExitError> {
     let member = options.data_dir().join("member");
     let dirs = match &options.wal_dir {
         None => vec![member.join("log"), member.join("wal")],
         Some(dir) => vec![dir.clone()],
     };
-    let files = dirs.iter().filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten();
-    files.map(|file| file.path()).filter(|file| !file.ends_with(WAL_STAND_IN)).any(|file| {
+    for dir in dirs {
+        let unreadable = |error| format!("cannot read {}: {error}", dir.display());
+        if has_log(&dir).map_err(unreadable)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether a directory has files of a log.
+pub(super) fn has_log(dir: &Path) -> io::Result<bool> {
+    let files = match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        files => files?.collect::<io::Result<Vec<_>>>()?,
+    };
+    let mut files = files.iter().map(DirEntry::path).filter(|file| !file.ends_with(WAL_STAND_IN));
+    Ok(files.any(|file| {
         file.extension().is_some_and(|kind| kind == "segment" || kind == "log" || kind == "wal")
-    })
+    }))
 }
 
 #[cfg(test)]
@@ -87,7 +104,16 @@ mod tests {
                 args.push(format!("--wal-dir={}/logs", dir.path().display()));
             }
             let options = Options::of(&Settings::of_line(&args)).expect("they are valid");
-            assert_eq!(has_begun(&options), begun, "{file}");
+            assert_eq!(has_begun(&options), Ok(begun), "{file}");
         }
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_read_is_not_taken_for_empty() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        std::os::unix::fs::symlink("member", dir.path().join("member")).expect("there is room");
+        let args = [format!("--data-dir={}", dir.path().display())];
+        let options = Options::of(&Settings::of_line(&args)).expect("they are valid");
+        assert!(has_begun(&options).is_err_and(|error| error.line.starts_with("cannot read ")));
     }
 }

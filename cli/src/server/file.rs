@@ -1,68 +1,107 @@
 //! etcd's configuration file: YAML or JSON whose keys are the flags' names.
 //!
-//! If there is one, only the file counts: flags and environment variables are ignored, as in etcd.
-//! Unknown keys get a warning. A key that etcd reads must never pass for one of those: it may be what closes a port.
+//! If there is one, only the file counts: flags and environment variables are ignored, as in etcd. The keys that set
+//! nothing are passed on, since one of them may be meant to close a port.
 
 mod go_names;
-mod respell;
+mod values;
 mod yaml;
 
 use super::flags::{ExperimentalFlag, FILE_ONLY, Flag, experimental_flags, flags};
 use go_names::{GO_NAMES, GoName};
 use keel_host::text::decode;
 use keel_tools::exit::ExitError;
-use serde_json::Value;
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use yaml::{BYTES_MAX, Entry, Mistake, Node};
 
-/// The flags that a file sets, with their values.
-#[derive(Debug, Default)]
+/// What a file says.
+#[derive(Default)]
 pub(super) struct FileValues {
-    pub(super) flags: Vec<(&'static Flag, String)>,
+    pub(super) flags: Vec<FlagValue>,
     pub(super) experimental: Vec<(ExperimentalFlag, String)>,
-    /// The keys that set nothing, with dots between their sections.
+    /// The outermost keys that are none of etcd's, with dots between their sections.
     pub(super) unknown: Vec<String>,
+    /// The keys at any depth that have a value and set nothing.
+    pub(super) idle: Vec<IdleKey>,
+}
+
+/// The key of a flag.
+pub(super) struct FlagValue {
+    pub(super) flag: &'static Flag,
+    /// `None` if the key has no value, or an empty list.
+    pub(super) text: Option<String>,
+    pub(super) place: KeyPlace,
+}
+
+/// Where a key stands.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct KeyPlace {
+    pub(super) line: usize,
+    /// The keys that lead to it, outermost first.
+    pub(super) keys: Vec<String>,
+}
+
+/// A key that sets nothing.
+#[derive(Clone)]
+pub(super) struct IdleKey {
+    pub(super) place: KeyPlace,
+    /// Its value; `None` for a list or a map that is not empty.
+    pub(super) text: Option<String>,
+    /// Whether it is within a map that has an anchor, from where an alias may take it to its place.
+    pub(super) is_in_template: bool,
+    /// Whether it is a key of etcd's, which a later section has replaced, or which is in a later document.
+    pub(super) is_known: bool,
 }
 
 /// Reads the file at `path`.
-pub(super) fn read(path: &str) -> Result<FileValues, ExitError> {
-    let file = std::fs::read(path).map_err(|error| {
+pub(super) fn read(path: &Path) -> Result<FileValues, ExitError> {
+    let (mut content, name) = (Vec::new(), path.display());
+    let read = |file: File| file.take(BYTES_MAX as u64 + 1).read_to_end(&mut content);
+    File::open(path).and_then(read).map_err(|error| {
         let why = match error.kind() {
-            std::io::ErrorKind::NotFound => String::from("no such file or directory"),
+            io::ErrorKind::NotFound => String::from("no such file or directory"),
             _ => error.to_string(),
         };
-        ExitError::new(format!("--config-file: open {path}: {why}"))
+        ExitError::new(format!("--config-file: open {name}: {why}"))
     })?;
-    parse(file).map_err(|why| ExitError::new(format!("--config-file: {path}: {why}")))
+    if content.len() > BYTES_MAX {
+        return Err(ExitError::new(format!("--config-file: {name} is larger than 1 MiB")));
+    }
+    let text = decode(&content).exact().map_err(|why| format!("--config-file: {name}: {why}"))?;
+    parse(&text)
+        .map_err(|Mistake { line, why }| ExitError::new(format!("{name}, line {line}: {why}")))
 }
 
-fn parse(file: impl AsRef<[u8]>) -> Result<FileValues, String> {
-    let mut values = FileValues::default();
-    let text = decode(file.as_ref()).exact().map_err(|error| error.to_string())?;
-    let file = yaml::first_document(&text).map_err(|error| error.to_string())?;
-    if !file.is_object() && !file.is_null() {
-        return Err(String::from("the file must contain a map of keys"));
+fn parse(text: &str) -> Result<FileValues, Mistake> {
+    let documents = yaml::documents(text)?;
+    let file = documents.first().unwrap_or(&Node::Null);
+    if !matches!(file, Node::Map(_) | Node::Null) {
+        return Err(Mistake { line: 1, why: "the file must contain a map of keys".into() });
     }
-    let mut known = Vec::new();
+    let mut values = FileValues::default();
     for flag in settings() {
-        let value = value_at(&file, &flag.keys(), |value| flag.read_in_file(value))?;
-        values.flags.extend(value.map(|text| (flag, text)));
-        known.push(flag.keys());
+        values.flags.extend(flag_value(file, flag, &flag.keys(), |value| Ok(value.clone()))?);
     }
     for name in GO_NAMES {
-        let value = by_go_name(&file, name, &values);
-        // A value that does not count gets the warning of an unknown key.
-        if value.is_some() || last_value(&file, name.keys).is_none() {
-            known.push(name.keys.to_vec());
-        }
+        let value = by_go_name(file, name, &values)?;
         values.flags.extend(value);
     }
     for flag in experimental_flags() {
-        let value = value_at(&file, &[flag.key()], |value| flag.kind().read_in_file(value))?;
-        values.experimental.extend(value.map(|text| (flag, text)));
-        known.push(vec![flag.key()]);
+        let Some(entry) = last_entry(file, &[flag.key()]) else { continue };
+        let text = flag.kind().read_in_file(&entry.value);
+        let text = text.map_err(|why| mistake(entry.line, flag.key(), &why))?;
+        values.experimental.extend(text.map(|text| (flag, text)));
     }
-    values.unknown = unknown_keys(&file, &[], &known);
-    Ok(values)
+    let known = Vec::from_iter(known_keys());
+    values.unknown = unknown_keys(file, &[], &known);
+    let mut search = IdleSearch { file, known: &known, found: Vec::new() };
+    for (nth, document) in documents.iter().enumerate() {
+        search.section(document, &[], Section { is_template: false, is_read: nth == 0 });
+    }
+    Ok(FileValues { idle: search.found, ..values })
 }
 
 /// All that a file can set. It cannot name another file.
@@ -70,58 +109,134 @@ fn settings() -> impl Iterator<Item = &'static Flag> {
     flags().filter(|flag| flag.name != flag!("config-file")).chain(FILE_ONLY)
 }
 
-/// The value under a flag's second key, if that counts. etcd refuses a value of another type, so that is no setting.
-fn by_go_name(file: &Value, name: &GoName, set: &FileValues) -> Option<(&'static Flag, String)> {
-    let wins = |flag: &Flag| flag.name == name.flag || Some(flag.name) == name.rival;
-    if set.flags.iter().any(|(flag, text)| wins(flag) && !text.is_empty()) {
-        return None;
+/// The keys that lead to each setting.
+fn known_keys() -> impl Iterator<Item = Vec<&'static str>> {
+    let second = GO_NAMES.iter().map(|name| name.keys.to_vec());
+    settings().map(Flag::keys).chain(second).chain(experimental_flags().map(|old| vec![old.key()]))
+}
+
+/// Reads the value that `keys` lead to, if they are there.
+fn flag_value(
+    file: &Node,
+    flag: &'static Flag,
+    keys: &[&str],
+    convert: impl FnOnce(&Node) -> Result<Node, String>,
+) -> Result<Option<FlagValue>, Mistake> {
+    let Some(&Entry { line, ref value, .. }) = last_entry(file, keys) else { return Ok(None) };
+    let text = convert(value).and_then(|value| flag.read_in_file(&value));
+    let text = text.map_err(|why| mistake(line, &keys.join("."), &why))?;
+    let keys = keys.iter().map(|key| String::from(*key)).collect();
+    Ok(Some(FlagValue { flag, text, place: KeyPlace { line, keys } }))
+}
+
+/// The value under a flag's second key, unless its usual key has one.
+fn by_go_name(file: &Node, name: &GoName, set: &FileValues) -> Result<Option<FlagValue>, Mistake> {
+    let flag = settings().find(|flag| flag.name == name.flag).expect("each second key has a flag");
+    let usual = set.flags.iter().filter(|usual| usual.flag.name == name.flag);
+    let usual = usual.filter_map(|usual| usual.text.as_ref()).find(|text| !text.is_empty());
+    if usual.is_some() && name.yields {
+        return Ok(None);
     }
-    let flag = settings().find(|flag| flag.name == name.flag)?;
-    let value = (name.convert)(last_value(file, name.keys)?)?;
-    Some((flag, flag.read_in_file(&value).ok()?))
+    let second = flag_value(file, flag, name.keys, |value| (name.convert)(flag, value))?;
+    match second.filter(|second| second.text.as_ref().is_some_and(|text| !text.is_empty())) {
+        Some(second) if usual.is_some() && usual != second.text.as_ref() => {
+            let why = format!("{} has another value: keep only one", flag.keys().join("."));
+            Err(mistake(second.place.line, &name.keys.join("."), &why))
+        }
+        second => Ok(second.filter(|_| usual.is_none())),
+    }
+}
+
+fn mistake(line: usize, key: &str, why: &str) -> Mistake {
+    Mistake { line, why: format!("{key}: {why}") }
 }
 
 /// The keys in the section at `path` that lead to no flag.
-fn unknown_keys(section: &Value, path: &[&str], known: &[Vec<&str>]) -> Vec<String> {
-    let below = |(key, value): (&String, &Value)| {
+fn unknown_keys(section: &Node, path: &[&str], known: &[Vec<&str>]) -> Vec<String> {
+    let below = |Entry { key, value, .. }: &Entry| {
         let path = [path, &[key.as_str()]].concat();
-        let leads_to = |keys: &&Vec<&str>| {
-            keys.len() >= path.len() && path.iter().zip(*keys).all(|(it, key)| spells(it, key))
-        };
-        match known.iter().find(leads_to) {
-            Some(keys) if keys.len() == path.len() => Vec::new(),
-            Some(_) if value.is_object() || value.is_null() => unknown_keys(value, &path, known),
+        match (known.iter().find(|keys| leads_to(&path, keys)), value) {
+            (Some(keys), _) if keys.len() == path.len() => Vec::new(),
+            (Some(_), Node::Map(_) | Node::Null) => unknown_keys(value, &path, known),
             _ => vec![path.join(".")],
         }
     };
-    section.as_object().into_iter().flatten().flat_map(below).collect()
+    section.entries().iter().flat_map(below).collect()
 }
 
-/// Reads the value that `keys` lead to, if there is one.
-fn value_at(
-    file: &Value,
-    keys: &[&str],
-    read: impl FnOnce(&Value) -> Result<String, String>,
-) -> Result<Option<String>, String> {
-    last_value(file, keys).map(read).transpose().map_err(|why| format!("{}: {why}", keys.join(".")))
+/// Whether the keys of a setting begin with those that are written.
+fn leads_to(path: &[&str], keys: &[&str]) -> bool {
+    keys.len() >= path.len() && path.iter().zip(keys).all(|(written, key)| spells(written, key))
 }
 
-/// Of all values that `keys` lead to, the one that counts.
-fn last_value<'a>(file: &'a Value, keys: &[&str]) -> Option<&'a Value> {
-    let found = keys.iter().fold(vec![file], |sections, key| {
-        sections.into_iter().flat_map(|section| values_of(section, key)).collect()
+/// Collects the keys that set nothing.
+struct IdleSearch<'a> {
+    /// The document that counts.
+    file: &'a Node,
+    known: &'a [Vec<&'static str>],
+    found: Vec<IdleKey>,
+}
+
+#[derive(Clone, Copy)]
+struct Section {
+    is_template: bool,
+    /// Whether it is in the document that counts.
+    is_read: bool,
+}
+
+impl IdleSearch<'_> {
+    fn section(&mut self, node: &Node, path: &[&str], section: Section) {
+        for Entry { key, line, has_anchor, value } in node.entries() {
+            let path = [path, &[key.as_str()]].concat();
+            let known = self.known.iter().find(|keys| leads_to(&path, keys));
+            let setting = known.filter(|keys| keys.len() == path.len());
+            if section.is_read && setting.is_some_and(|keys| last_entry(self.file, keys).is_some())
+            {
+                continue;
+            }
+            let has_value = match value {
+                Node::Null => false,
+                Node::Bare(text) | Node::Text(text) => !text.is_empty(),
+                Node::List(items) => !items.is_empty(),
+                Node::Map(entries) => !entries.is_empty() && known.is_none(),
+            };
+            if has_value {
+                let keys = path.iter().map(|key| String::from(*key)).collect();
+                self.found.push(IdleKey {
+                    place: KeyPlace { line: *line, keys },
+                    text: value.text().map(String::from),
+                    is_in_template: section.is_template,
+                    is_known: setting.is_some(),
+                });
+            }
+            let is_template = section.is_template || *has_anchor && known.is_none();
+            self.section(value, &path, Section { is_template, ..section });
+        }
+    }
+}
+
+/// Of all entries that `keys` lead to, the one that counts.
+fn last_entry<'a>(file: &'a Node, keys: &[&str]) -> Option<&'a Entry> {
+    let (key, sections) = keys.split_last()?;
+    let sections = sections.iter().fold(vec![file], |outer, key| {
+        let entries = outer.into_iter().flat_map(|section| entries_of(section, key));
+        entries.map(|entry| &entry.value).collect()
     });
+    let entries = sections.into_iter().flat_map(|section| entries_of(section, key));
     // Go assigns them in turn, and its null empties only a list.
-    let value = found
-        .into_iter()
-        .reduce(|last, next| if next.is_null() && !last.is_array() { last } else { next });
-    value.filter(|value| !value.is_null())
+    entries.reduce(|last, next| match (&last.value, &next.value) {
+        (Node::Bare(_) | Node::Text(_), Node::Null) => last,
+        _ => next,
+    })
 }
 
-/// The values under all spellings of a key. etcd reads them in the order of their bytes, not in that of the file.
-fn values_of<'a>(section: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> {
-    let entries = section.as_object().into_iter().flatten();
-    BTreeMap::from_iter(entries.filter(|(written, _)| spells(written, key))).into_values()
+/// The last entry under each spelling of a key. etcd reads them in the order of their bytes, not in that of the file.
+fn entries_of<'a>(section: &'a Node, key: &str) -> impl Iterator<Item = &'a Entry> + use<'a> {
+    let mut by_spelling = BTreeMap::new();
+    for entry in section.entries().iter().filter(|entry| spells(&entry.key, key)) {
+        by_spelling.insert(&entry.key, entry);
+    }
+    by_spelling.into_values()
 }
 
 /// Whether Go's JSON decoder takes what is written for a key. It ignores the case of letters, by Unicode's rules.
@@ -140,7 +255,7 @@ mod tests {
 
     fn set(text: &str) -> Vec<(&'static str, String)> {
         let all = parse(text).expect("a configuration").flags;
-        all.into_iter().map(|(flag, value)| (flag.name, value)).collect()
+        all.into_iter().filter_map(|value| Some((value.flag.name, value.text?))).collect()
     }
 
     #[test]
@@ -156,10 +271,10 @@ mod tests {
         ];
         assert_eq!(set(text), expected.map(|(name, value)| (name, value.to_owned())));
         assert_eq!(set("{\"name\": \"json\"}"), [("name", "json".to_owned())]);
-        for nothing in ["", "\u{feff}", "---\n", "# a remark\n"] {
+        for nothing in ["", "---\n", "# a remark\n"] {
             assert_eq!(set(nothing), [], "{nothing:?}");
         }
-        let typed = "\u{feff}name: abc\r\npre-vote: off\r\n---\r\n";
+        let typed = "name: abc\r\npre-vote: off\r\n---\r\n";
         let expected = [("name", "abc"), ("pre-vote", "false")];
         assert_eq!(set(typed), expected.map(|(name, value)| (name, value.to_owned())));
     }
@@ -219,13 +334,11 @@ mod tests {
     fn the_name_of_a_field_counts_where_the_usual_key_is_missing() {
         check(&[
             ("ClientTLSInfo: {CRLFile: a, CertFile: b}", "client-crl-file=a"),
-            ("ClientTLSInfo: {CRLFile: a}\nclient-crl-file: b", "client-crl-file=b"),
+            ("ClientTLSInfo: {CRLFile: a}\nclient-crl-file: a", "client-crl-file=a"),
+            ("PeerTLSInfo: {AllowedCN: '', ServerName: a}", "PeerTLSInfo.ServerName=a"),
             ("listenPeerUrls: [{scheme: http, host: 'a:1'}]", "listen-peer-urls=http://a:1"),
-            ("listenPeerUrls: http://a:1", ""),
-            (
-                "PeerTLSInfo: {AllowedCN: a}\npeer-transport-security: {allowed-hostname: [b]}",
-                "peer-cert-allowed-hostname=b",
-            ),
+            ("ListenPeerUrls: []\nlisten-peer-urls: http://a:1", "listen-peer-urls=http://a:1"),
+            ("ListenMetricsUrls: []", ""),
         ]);
     }
 
@@ -236,8 +349,8 @@ mod tests {
         assert_eq!(unknown, ["archive-recipient", "peer-transport-security.key"]);
         let text = "NAME: a\nPeer-Transport-Security: {<<: {Cert-File: b, Key: c}}";
         assert_eq!(parse(text).expect("a configuration").unknown, ["Peer-Transport-Security.Key"]);
-        for key in ["config-file", "client-transport-security", "ListenPeerUrls"] {
-            assert_eq!(parse(format!("{key}: [a]")).expect("a configuration").unknown, [key]);
+        for key in ["config-file", "client-transport-security"] {
+            assert_eq!(parse(&format!("{key}: [a]")).expect("a configuration").unknown, [key]);
         }
     }
 
@@ -273,10 +386,23 @@ mod tests {
 
     #[test]
     fn what_makes_no_sense_is_refused() {
-        for text in ["name: [", "- a", "name: {a: 1}", "<<: a", "<<:", "<<: [[{name: a}]]"] {
-            assert!(parse(text).is_err(), "{text}");
+        for (text, line, part) in [
+            ("name: [", 1, "invalid YAML"),
+            ("- a", 1, "a map of keys"),
+            ("\nname: {a: 1}", 2, "name: invalid value"),
+            ("<<:", 1, "<< needs a map"),
+            ("<<: [[{name: a}]]", 1, "<< needs a map"),
+            ("ListenPeerUrls: []", 1, "ListenPeerUrls: it names no URL"),
+            ("ListenClientUrls:", 1, "ListenClientUrls: it names no URL"),
+            ("ListenPeerUrls: http://a:1", 1, "ListenPeerUrls: it must be a list"),
+            ("client-crl-file: b\nClientTLSInfo: {CRLFile: a}", 2, "has another value"),
+        ] {
+            let mistake = parse(text).err().expect(text);
+            assert!(mistake.line == line && mistake.why.contains(part), "{text}: {mistake:?}");
         }
-        let missing = read("/nowhere/etcd.yaml").expect_err("it is not there");
+        let endless = read(Path::new("/dev/zero")).err().expect("it has no end");
+        assert_eq!(endless.line, "--config-file: /dev/zero is larger than 1 MiB");
+        let missing = read(Path::new("/nowhere/etcd.yaml")).err().expect("it is not there");
         assert_eq!(
             (missing.line.as_str(), missing.code),
             ("--config-file: open /nowhere/etcd.yaml: no such file or directory", 1)

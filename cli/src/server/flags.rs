@@ -12,13 +12,17 @@ mod table;
 pub(super) use experimental::{ExperimentalFlag, Successor, experimental_flags};
 pub(super) use row::FlagText;
 pub use table::GROUPS;
-pub(super) use table::{CLIENT_NAMES, FILE_ONLY, Options};
+pub(super) use table::{CLIENT_NAMES, CLIENTS, FILE_ONLY, Options, PEERS};
 
 /// How a flag's value is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Any text; an empty one stands for the default.
+    /// Any text.
     Text,
+    /// Texts with commas between them, or a list in a file.
+    List,
+    /// The path of a file or a directory, in any bytes.
+    Path,
     /// A boolean, which may stand without a value.
     Switch,
     /// A whole number.
@@ -43,6 +47,23 @@ pub enum FlagEffect {
     Moot(&'static str),
 }
 
+/// What an empty text means as a flag's value. Templates leave one where a variable of theirs is unset.
+///
+/// An empty variable, and a key without a value, set nothing, as in etcd. Only `Required` counts them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Empty {
+    /// The flag is not set, as in etcd.
+    Unset,
+    /// etcd takes it as unset in a file. On the command line it is refused.
+    UnsetInFile,
+    /// It is a value like any other.
+    Value,
+    /// It is refused: the default would stand in for a value that has gone missing.
+    Refused,
+    /// It is refused in any form. For keel's own flags, where nothing else would show that a protection is off.
+    Required,
+}
+
 /// One flag.
 #[derive(Clone, Copy, Debug)]
 pub struct Flag {
@@ -58,11 +79,18 @@ pub struct Flag {
     pub file: &'static [&'static str],
     /// What it sets, in one line.
     pub help: &'static str,
+    pub(super) empty: Empty,
 }
 
 impl Flag {
     const fn new(kind: Kind, name: &'static str, default: &'static str) -> Flag {
-        Flag { name, kind, default, does: FlagEffect::Acts, file: &[], help: "" }
+        let empty = if default.is_empty() { Empty::Unset } else { Empty::Refused };
+        Flag { name, kind, default, does: FlagEffect::Acts, file: &[], help: "", empty }
+    }
+
+    /// A flag for which an empty text means something else than for most. It is refused if there is a default.
+    const fn empty(self, empty: Empty) -> Flag {
+        Flag { empty, ..self }
     }
 
     /// A flag that a file names otherwise.
@@ -72,17 +100,17 @@ impl Flag {
 
     /// A flag whose feature does not exist.
     const fn missing(self, why: &'static str) -> Flag {
-        Flag { does: FlagEffect::Missing(why), ..self }
+        Flag { does: FlagEffect::Missing(why), empty: Empty::Unset, ..self }
     }
 
     /// A flag whose feature etcd's configuration files have lost, too.
     const fn gone(self, why: &'static str) -> Flag {
-        Flag { does: FlagEffect::Gone(why), ..self }
+        Flag { does: FlagEffect::Gone(why), empty: Empty::Unset, ..self }
     }
 
     /// A flag that has nothing to tune.
     const fn moot(self, why: &'static str) -> Flag {
-        Flag { does: FlagEffect::Moot(why), ..self }
+        Flag { does: FlagEffect::Moot(why), empty: Empty::Unset, ..self }
     }
 
     /// The environment variable that sets it.

@@ -4,7 +4,7 @@
 //!   arguments, ETCD_* or a file
 //!     ─► Settings        the text of each flag, and where it was set
 //!     ─► Options         the value of each flag, by the parser in its row of the table
-//!     ─► CheckedConfig   the values fit each other; `check-flags` ends here
+//!     ─► CheckedConfig   each protection holds, and the values fit each other; `check-flags` needs no more
 //!     ─► MemberConfig    with keys, certificates and the machine's cores, for a runtime
 //! ```
 
@@ -14,6 +14,7 @@ pub mod flags;
 mod archive;
 mod authentication;
 mod autopilot;
+mod command_line;
 mod compaction;
 mod config;
 mod container;
@@ -23,6 +24,7 @@ mod ending;
 mod file;
 pub mod gates;
 mod log;
+mod protection;
 mod remarks;
 mod restart;
 mod runtime;
@@ -35,7 +37,7 @@ mod urls;
 mod values;
 
 pub use runtime::why_not_glommio;
-pub use settings::{Invocation, Settings, help};
+pub use settings::{Invocation, Settings};
 
 use config::CheckedConfig;
 use flags::Options;
@@ -59,18 +61,20 @@ const UNOPTIMISED: &str = "this build is unoptimised and many times slower; for 
 /// Runs the server until it is stopped.
 pub fn main() -> ExitCode {
     keel_process::use_all_descriptors();
-    if std::env::args().nth(1).is_some_and(|first| keel_proxy::COMMANDS.contains(&&*first)) {
-        return keel_proxy::main();
-    }
-    exit_code("etcd: ", run())
-}
-
-fn run() -> Result<(), ExitError> {
-    signals::exit_on_signals()?;
     let mut arguments = container::arguments().into_iter().peekable();
     let only_checks = arguments.next_if(|word| word == "check-flags").is_some();
-    match Settings::read(arguments, environment())? {
-        Invocation::Help => print(help().as_bytes()),
+    let is_proxy = |first: &OsString| keel_proxy::COMMANDS.iter().any(|command| first == command);
+    match (arguments.peek().is_some_and(is_proxy), only_checks) {
+        (true, true) => keel_proxy::check(&Vec::from_iter(arguments)),
+        (true, false) => keel_proxy::main(),
+        (false, _) => exit_code("etcd: ", run(arguments, only_checks)),
+    }
+}
+
+fn run(arguments: impl Iterator<Item = OsString>, only_checks: bool) -> Result<(), ExitError> {
+    signals::exit_on_signals()?;
+    match Settings::read(arguments, std::env::vars_os())? {
+        Invocation::Help => print(command_line::help().as_bytes()),
         Invocation::Version => print(version().as_bytes()),
         Invocation::Health(settings) => {
             Ok(keel_runtime_tokio::ask_ready(CheckedConfig::of(&settings)?.for_health_check())?)
@@ -78,7 +82,7 @@ fn run() -> Result<(), ExitError> {
         Invocation::Serve(settings) => {
             let settings = default_host::advertised(*settings);
             let checked = CheckedConfig::of(&settings);
-            if only_checks { checked.map(drop) } else { serve(&settings, checked) }
+            if only_checks { checked?.check_files() } else { serve(&settings, checked) }
         }
     }
 }
@@ -126,12 +130,6 @@ fn serve_logged(
         Ok(()) if restart.is_some_and(|restart| restart.is_triggered()) => program.restart(logger),
         ended => Ok(ended?),
     }
-}
-
-/// The environment variables. One that is not valid UTF-8 must not end the server.
-fn environment() -> impl Iterator<Item = (String, String)> {
-    let text = |text: OsString| text.to_string_lossy().into_owned();
-    std::env::vars_os().map(move |(name, value)| (text(name), text(value)))
 }
 
 /// Checks all settings, and reads the keys and passwords that they name.

@@ -2,7 +2,7 @@
 //! and which do harm.
 
 use super::compaction::CompactionMode;
-use super::flags::{CLIENT_NAMES, Options};
+use super::flags::Options;
 use super::settings::Settings;
 use keel_host::logger::go_duration;
 use keel_server::config::StartupLine;
@@ -15,6 +15,7 @@ pub(super) const WATCH_PROGRESS_MIN: Duration = Duration::from_millis(100);
 pub(super) fn remarks(options: &Options) -> Vec<StartupLine> {
     let written = &options.written;
     let idle = written.moot().chain(options.feature_gates.moot.iter().copied());
+    let idle = idle.chain(super::authentication::moot(options));
     written
         .origins()
         .chain(idle.map(without_effect))
@@ -23,7 +24,6 @@ pub(super) fn remarks(options: &Options) -> Vec<StartupLine> {
         .chain(deprecated(written))
         .chain(discovered(options))
         .chain(harmful(options))
-        .chain(unrestricted(written))
         .collect()
 }
 
@@ -58,22 +58,6 @@ fn discovered(options: &Options) -> impl Iterator<Item = StartupLine> {
         warns: false,
         text: "got bootstrap from DNS for etcd-server",
         fields: vec![("node", member.into())],
-    })
-}
-
-/// Warnings about empty lists of allowed names, with which etcd may let nobody in.
-fn unrestricted(settings: &Settings) -> impl Iterator<Item = StartupLine> {
-    let lists = [
-        CLIENT_NAMES,
-        flag!("client-cert-allowed-hostname"),
-        flag!("peer-cert-allowed-cn"),
-        flag!("peer-cert-allowed-hostname"),
-        flag!("host-whitelist"),
-    ];
-    lists.into_iter().filter(|list| settings.is_empty_list(list)).map(|list| StartupLine {
-        warns: true,
-        text: "an empty list of allowed names restricts nobody; fill it, or leave it out",
-        fields: vec![("flag", list.into())],
     })
 }
 
@@ -116,20 +100,6 @@ fn harmful(options: &Options) -> Vec<StartupLine> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_list_of_allowed_names_that_names_nobody_gets_a_warning() {
-        for (line, warnings) in [
-            (&["--peer-cert-allowed-cn="][..], 1),
-            (&["--peer-cert-allowed-cn=,"], 1),
-            (&["--host-whitelist=", "--client-cert-allowed-hostname="], 2),
-            (&["--peer-cert-allowed-cn=a,"], 0),
-            (&["--peer-cert-allowed-cn=", "--peer-cert-allowed-cn=a"], 0),
-            (&[], 0),
-        ] {
-            assert_eq!(unrestricted(&Settings::of_line(line)).count(), warnings, "{line:?}");
-        }
-    }
 
     #[test]
     fn values_that_do_harm_get_a_warning() {

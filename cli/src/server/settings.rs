@@ -1,13 +1,17 @@
 //! The flags' values from the command line, the environment and the configuration file.
 
-use super::flags::{self, ExperimentalFlag, Flag, FlagEffect, Kind, Successor};
+use super::command_line::CommandLine;
+use super::file::{self, FlagValue, IdleKey, KeyPlace};
+use super::flags::{self, Empty, ExperimentalFlag, Flag, FlagEffect, Kind, Successor};
 use super::flags::{experimental_flags, flag, flags, variable};
-use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, ArgAction, Command};
+use super::values::is_blank;
 use keel_server::config::StartupLine;
 use keel_tools::exit::ExitError;
 use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 
 /// The subcommand that checks a server's health. etcd has none: its images have a shell for that.
 pub(super) const HEALTH: &str = "healthcheck";
@@ -15,32 +19,51 @@ pub(super) const HEALTH: &str = "healthcheck";
 /// The variable that names the configuration file.
 const CONFIG_FILE_VARIABLE: &str = "ETCD_CONFIG_FILE";
 
+/// Parts of a private key. Messages show the paths of files, so a key in the place of its path must stop before them.
+const KEY_MARKS: [&str; 2] = ["PRIVATE KEY-----", "AGE-SECRET-KEY-"];
+
 /// The value of every flag, and which were set.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Settings {
-    values: BTreeMap<&'static str, String>,
+    /// Only a path may be other than UTF-8.
+    values: BTreeMap<&'static str, OsString>,
     set: BTreeMap<&'static str, SettingSource>,
-    /// Flags that are named without a text, and that keep their default.
+    /// Flags that are named without a text, and have their default for now.
     emptied: BTreeMap<&'static str, SettingSource>,
     /// Path of the configuration file, if there is one.
-    file: Option<String>,
+    file: Option<PathBuf>,
+    /// The flags and variables that the file overrules, unless they only repeat a default.
+    displaced: Vec<(&'static Flag, SettingSource)>,
     /// Keys of that file, or else variables with etcd's prefix, that belong to no flag.
     unknown: Vec<String>,
+    /// The keys of the file that set nothing.
+    idle_keys: Vec<IdleKey>,
+    /// Without a file, the variables that have a value and set nothing.
+    idle_variables: Vec<(String, OsString)>,
     /// The flags of etcd 3.5 and 3.6 that were set.
     experimental: Vec<ExperimentalFlag>,
     /// The machine's address, if it stands for `localhost` in advertised URLs.
     host: Option<IpAddr>,
 }
 
+/// Shows no value, since one may be a password.
+impl fmt::Debug for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Settings").field("set", &self.set).finish_non_exhaustive()
+    }
+}
+
 /// Where a flag was set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SettingSource {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum SettingSource {
     Line,
     Environment,
-    File,
+    File(KeyPlace),
     /// By the flag that it has replaced, in any of these places.
     Predecessor,
 }
+
+type Environment = BTreeMap<String, OsString>;
 
 /// What a command line asks for.
 #[derive(Debug)]
@@ -58,78 +81,110 @@ pub enum Invocation {
 impl Settings {
     /// Reads the command line, as Go's flag package does, and the environment.
     pub fn read(
-        args: impl IntoIterator<Item = String>,
-        environment: impl IntoIterator<Item = (String, String)>,
+        args: impl IntoIterator<Item = impl Into<OsString>>,
+        environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Invocation, ExitError> {
-        let mut args = args.into_iter().peekable();
-        let health = args.next_if(|word| word == HEALTH).is_some();
-        let mut wanted = Settings::read_flags(args, environment)?;
-        if let Invocation::Serve(settings) = &mut wanted {
-            settings.forget_sample_cluster();
+        let mut args = args.into_iter().map(Into::into).peekable();
+        let asks_for_health = args.next_if(|word| word == HEALTH).is_some();
+        let line = CommandLine::parse(args)?;
+        if line.asks_for_help() {
+            return Ok(Invocation::Help);
         }
-        Ok(match wanted {
-            Invocation::Serve(settings) if health => Invocation::Health(settings),
-            wanted => wanted,
-        })
+        if line.asks_for_version() {
+            return Ok(Invocation::Version);
+        }
+        let named = |(name, value): (OsString, _)| (name.to_string_lossy().into_owned(), value);
+        let environment: Environment = environment.into_iter().map(named).collect();
+        let mut settings = Box::new(Settings::defaults());
+        let paths = [line.last(flag!("config-file")), environment.get(CONFIG_FILE_VARIABLE)];
+        match paths.into_iter().flatten().find(|path| !path.is_empty()) {
+            Some(path) => {
+                settings.read_file(Path::new(path))?;
+                settings.displaced = displaced(&line, &environment);
+            }
+            None => settings.read_flags(&line, &environment)?,
+        }
+        settings.refuse_what_cannot_act()?;
+        settings.forget_sample_cluster();
+        Ok(if asks_for_health { Invocation::Health(settings) } else { Invocation::Serve(settings) })
     }
 
-    fn read_flags(
-        args: impl IntoIterator<Item = String>,
-        environment: impl IntoIterator<Item = (String, String)>,
-    ) -> Result<Invocation, ExitError> {
-        let mut settings = Settings {
-            values: flags()
-                .chain(flags::FILE_ONLY)
-                .map(|flag| (flag.name, flag.default.to_owned()))
-                .collect(),
+    fn defaults() -> Settings {
+        let all = flags().chain(flags::FILE_ONLY);
+        Settings {
+            values: all.map(|flag| (flag.name, flag.default.into())).collect(),
             set: BTreeMap::new(),
             emptied: BTreeMap::new(),
             file: None,
+            displaced: Vec::new(),
             unknown: Vec::new(),
+            idle_keys: Vec::new(),
+            idle_variables: Vec::new(),
             experimental: Vec::new(),
             host: None,
-        };
-        let matches = command().try_get_matches_from(in_claps_form(args)?).map_err(in_gos_words)?;
-        if matches.get_flag("help") {
-            return Ok(Invocation::Help);
         }
-        if matches.get_flag("version") {
-            return Ok(Invocation::Version);
-        }
-        let environment: Vec<(String, String)> = environment.into_iter().collect();
-        let named = environment.iter().find(|(name, _)| name == CONFIG_FILE_VARIABLE);
-        let named = [matches.get_one(flag!("config-file")), named.map(|(_, value)| value)];
-        if let Some(path) = named.into_iter().flatten().find(|path: &&String| !path.is_empty()) {
-            let file = super::file::read(path)?;
-            for (flag, value) in file.flags {
-                settings.set(flag, value, SettingSource::File)?;
+    }
+
+    fn read_file(&mut self, path: &Path) -> Result<(), ExitError> {
+        let file = file::read(path)?;
+        self.file = Some(path.to_owned());
+        for FlagValue { flag, text, place } in file.flags {
+            match text {
+                Some(text) => self.set(flag, text.as_ref(), SettingSource::File(place))?,
+                None => self.leave_unset(flag, SettingSource::File(place)),
             }
-            for (flag, value) in file.experimental {
-                settings.set_successor(flag, &value, SettingSource::File)?;
-            }
-            settings.file = Some(path.clone());
-            settings.unknown = file.unknown;
-            settings.refuse_what_cannot_act()?;
-            return Ok(Invocation::Serve(Box::new(settings)));
         }
+        for (flag, text) in file.experimental {
+            self.set_successor(flag, text.as_ref(), &SettingSource::Predecessor)?;
+        }
+        self.unknown = file.unknown;
+        self.idle_keys = file.idle;
+        Ok(())
+    }
+
+    fn read_flags(
+        &mut self,
+        line: &CommandLine,
+        environment: &Environment,
+    ) -> Result<(), ExitError> {
         for flag in flags() {
-            if let Some(values) = matches.get_many::<String>(flag.name) {
-                let value = values.map(String::as_str).collect::<Vec<_>>().join(",");
-                settings.set(flag, value, SettingSource::Line)?;
+            if let Some(value) = line.value(flag) {
+                self.set(flag, &value, SettingSource::Line)?;
             }
         }
-        settings.read_environment(&environment)?;
+        for (name, value) in environment {
+            self.read_variable(name, value)?;
+        }
         for flag in experimental_flags() {
-            let name = variable(flag.name);
-            let named = environment.iter().find(|(one, value)| *one == name && !value.is_empty());
-            if let Some(value) = matches.get_one::<String>(flag.name) {
-                settings.set_successor(flag, value, SettingSource::Line)?;
-            } else if let Some((_, value)) = named {
-                settings.set_successor(flag, value, SettingSource::Environment)?;
+            let named = environment.get(&variable(flag.name)).filter(|value| !value.is_empty());
+            if let Some(value) = line.last(flag.name) {
+                self.set_successor(flag, value, &SettingSource::Line)?;
+            } else if let Some(value) = named {
+                self.set_successor(flag, value, &SettingSource::Environment)?;
             }
         }
-        settings.refuse_what_cannot_act()?;
-        Ok(Invocation::Serve(Box::new(settings)))
+        Ok(())
+    }
+
+    fn read_variable(&mut self, name: &str, value: &OsStr) -> Result<(), ExitError> {
+        match flags().find(|flag| flag.variable() == name) {
+            Some(flag) if value.is_empty() => self.leave_unset(flag, SettingSource::Environment),
+            Some(flag) if self.is_set(flag.name) => {
+                return Err(ExitError::new(format!(
+                    "conflicting environment variable {name:?} is shadowed by corresponding \
+                     command-line flag (either unset environment variable or disable flag)"
+                )));
+            }
+            Some(flag) => self.set(flag, value, SettingSource::Environment)?,
+            None if experimental_flags().any(|flag| variable(flag.name) == name) => {}
+            None => {
+                self.unknown.extend(name.starts_with("ETCD_").then(|| name.to_owned()));
+                if !value.is_empty() && name.to_ascii_uppercase().contains("ETCD") {
+                    self.idle_variables.push((name.to_owned(), value.to_owned()));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Sample files spell out etcd's default for `--initial-cluster`. A member with a name takes that for no list.
@@ -139,28 +194,55 @@ impl Settings {
             && self.text(flag!("name")) != "default"
         {
             self.set.remove(list);
-            self.values.insert(list, String::new());
+            self.values.insert(list, OsString::new());
         }
     }
 
-    /// Sets a flag. An empty text, which templates may leave, means the default; but an empty token gives
-    /// other ids in etcd, and the members of a cluster must agree on them.
+    /// Sets a flag, or notes that it was named without a text. `protection` judges that, knowing the other flags.
     fn set(
         &mut self,
         flag: &'static Flag,
-        text: String,
+        value: &OsStr,
         source: SettingSource,
     ) -> Result<(), ExitError> {
-        if flag.kind == Kind::Text && text.is_empty() && flag.name != flag!("initial-cluster-token")
-        {
+        let text = value.to_string_lossy();
+        let refusal = |why| ExitError::new(format!("{}: {why}", self.place_in(flag.name, &source)));
+        if KEY_MARKS.iter().any(|mark| text.to_ascii_uppercase().contains(mark)) {
+            return Err(refusal(
+                "the value is a private key: keep that in a file, and name the file",
+            ));
+        }
+        if value.to_str().is_none() && flag.kind != Kind::Path {
+            return Err(refusal("the value is not valid UTF-8: convert it"));
+        }
+        let is_text = matches!(flag.kind, Kind::Text | Kind::List | Kind::Path);
+        let is_emptied = match (flag.empty, &source) {
+            (Empty::UnsetInFile, SettingSource::File(_)) if text.is_empty() => return Ok(()),
+            (Empty::Unset, _) => text.is_empty(),
+            (Empty::Value, _) => false,
+            (Empty::UnsetInFile | Empty::Refused | Empty::Required, _) => is_blank(&text),
+        };
+        if is_text && is_emptied {
             self.emptied.insert(flag.name, source);
             return Ok(());
         }
+        let value = match is_text {
+            true => value.to_owned(),
+            false => {
+                let read = flag.read(&text);
+                read.map_err(|why| self.invalid_in(flag.name, &text, Some(&source), why))?.into()
+            }
+        };
+        self.values.insert(flag.name, value);
         self.set.insert(flag.name, source);
-        let read = flag.read(&text);
-        self.values.insert(flag.name, text);
-        self.values.insert(flag.name, read.map_err(|why| self.invalid(flag.name, why))?);
         Ok(())
+    }
+
+    /// Takes an empty variable, or a key without a value.
+    fn leave_unset(&mut self, flag: &'static Flag, source: SettingSource) {
+        if flag.empty == Empty::Required {
+            self.emptied.insert(flag.name, source);
+        }
     }
 
     /// Sets the successor of a flag, unless that is set itself. etcd 3.6 refuses the two together,
@@ -168,45 +250,22 @@ impl Settings {
     fn set_successor(
         &mut self,
         flag: ExperimentalFlag,
-        text: &str,
-        source: SettingSource,
+        value: &OsStr,
+        source: &SettingSource,
     ) -> Result<(), ExitError> {
-        let value = flag.kind().read(text);
-        let value = value.map_err(|why| invalid_value(flag.name, text, Some(source), why))?;
+        let text = value.to_string_lossy();
+        let read = flag.kind().read(&text);
+        let read = read.map_err(|why| self.invalid_in(flag.name, &text, Some(source), why))?;
         self.experimental.push(flag);
         let target = flag.target();
         match flag.successor {
             Successor::SameName if self.is_set(target.name) => {}
-            Successor::SameName => self.set(target, value, SettingSource::Predecessor)?,
+            Successor::SameName => self.set(target, read.as_ref(), SettingSource::Predecessor)?,
             Successor::Gate(gate) => {
                 // Of two values for a gate the later one counts.
-                let gates = format!("{gate}={value},{}", self.text(target.name));
-                self.values.insert(target.name, gates.trim_end_matches(',').to_owned());
+                let gates = format!("{gate}={read},{}", self.text(target.name));
+                self.values.insert(target.name, gates.trim_end_matches(',').into());
             }
-        }
-        Ok(())
-    }
-
-    fn read_environment(&mut self, environment: &[(String, String)]) -> Result<(), ExitError> {
-        for (name, value) in environment {
-            let meant = flags().find(|flag| flag.variable() == *name);
-            let Some(flag) = meant else {
-                let is_experimental = || experimental_flags().any(|it| variable(it.name) == *name);
-                if name.starts_with("ETCD_") && !is_experimental() {
-                    self.unknown.push(name.clone());
-                }
-                continue;
-            };
-            if value.is_empty() {
-                continue;
-            }
-            if self.set.get(flag.name) == Some(&SettingSource::Line) {
-                return Err(ExitError::new(format!(
-                    "conflicting environment variable {name:?} is shadowed by corresponding \
-                     command-line flag (either unset environment variable or disable flag)"
-                )));
-            }
-            self.set(flag, value.clone(), SettingSource::Environment)?;
         }
         Ok(())
     }
@@ -216,7 +275,12 @@ impl Settings {
         let file = self.file.iter().map(|path| StartupLine {
             warns: false,
             text: "loaded the configuration file; other flags and variables are ignored",
-            fields: vec![("path", path.as_str().into())],
+            fields: vec![("path", path.display().to_string().into())],
+        });
+        let displaced = self.displaced.iter().map(|(flag, source)| StartupLine {
+            warns: true,
+            text: "ignoring a setting outside the configuration file",
+            fields: vec![("setting", self.place_in(flag.name, source).into())],
         });
         let used = self.set.iter().filter(|(_, source)| **source == SettingSource::Environment);
         let used = used.filter_map(|(name, _)| flag(name)).map(|flag| StartupLine {
@@ -243,7 +307,7 @@ impl Settings {
             text: "a flag of etcd 3.5 or 3.6 is deprecated; it sets its successor unless that is set",
             fields: vec![("flag", flag.name.into()), ("successor", flag.replacement().into())],
         });
-        file.chain(used).chain(unknown).chain(experimental).chain(host)
+        file.chain(displaced).chain(used).chain(unknown).chain(experimental).chain(host)
     }
 
     /// A flag whose feature does not exist here must keep its default.
@@ -252,7 +316,7 @@ impl Settings {
             let Some(flag) = flag(name) else { continue };
             let why = match flag.does {
                 FlagEffect::Missing(why) => why,
-                FlagEffect::Gone(why) if *source != SettingSource::File => why,
+                FlagEffect::Gone(why) if !matches!(source, SettingSource::File(_)) => why,
                 _ => continue,
             };
             if !self.is_default(flag) {
@@ -283,12 +347,12 @@ impl Settings {
     pub(super) fn is_changed(&self, name: &str) -> bool {
         flags()
             .chain(flags::FILE_ONLY)
-            .any(|flag| flag.name == name && self.text(name) != flag.default)
+            .any(|flag| flag.name == name && self.value(name) != flag.default)
     }
 
     /// Replaces the value of a flag.
     pub(super) fn with(mut self, name: &'static str, value: String) -> Settings {
-        self.values.insert(name, value);
+        self.values.insert(name, value.into());
         self
     }
 
@@ -313,28 +377,47 @@ impl Settings {
         self.set.contains_key(name)
     }
 
-    /// Whether a flag was set on the command line or in the environment, not in a file.
+    /// Whether a flag stands on the command line, even without a text, or has a value in the environment.
     pub(super) fn is_explicit(&self, name: &str) -> bool {
-        self.set.get(name).is_some_and(|source| *source != SettingSource::File)
+        let source = self.set.get(name).or_else(|| self.emptied.get(name));
+        matches!(source, Some(SettingSource::Line | SettingSource::Environment))
     }
 
-    /// Whether a flag was set, or asks for its default with an empty text on the command line.
-    pub(super) fn is_decided(&self, name: &str) -> bool {
-        self.is_set(name) || self.emptied.get(name) == Some(&SettingSource::Line)
+    /// The flags that were named without a text where that is not known to mean their default.
+    pub(super) fn emptied(&self) -> impl Iterator<Item = (&'static Flag, &SettingSource)> {
+        let all = flags().chain(flags::FILE_ONLY);
+        let unset = all.filter(|flag| flag.empty != Empty::Unset && !self.is_set(flag.name));
+        unset.filter_map(|flag| Some((flag, self.emptied.get(flag.name)?)))
     }
 
-    /// Whether a list is given, but names nobody. An empty variable is not given, as in etcd.
-    pub(super) fn is_empty_list(&self, name: &str) -> bool {
-        match self.is_set(name) {
-            true => self.text(name).split(',').all(str::is_empty),
-            false => self.emptied.get(name).is_some_and(|it| *it != SettingSource::Environment),
-        }
+    /// The flags and variables that the file overrules.
+    pub(super) fn displaced(&self) -> &[(&'static Flag, SettingSource)] {
+        &self.displaced
     }
 
-    /// A flag's value.
+    /// The keys of the file that set nothing.
+    pub(super) fn idle_keys(&self) -> &[IdleKey] {
+        &self.idle_keys
+    }
+
+    /// The variables that mention etcd and set nothing, with their values.
+    pub(super) fn idle_variables(&self) -> &[(String, OsString)] {
+        &self.idle_variables
+    }
+
+    fn value(&self, name: &str) -> &OsStr {
+        self.values.get(name).unwrap_or_else(|| panic!("no flag is called {name}"))
+    }
+
+    /// The value of a flag that is no path.
     #[must_use]
     pub fn text(&self, name: &str) -> &str {
-        self.values.get(name).unwrap_or_else(|| panic!("no flag is called {name}"))
+        self.value(name).to_str().expect("only a path may be other than UTF-8")
+    }
+
+    /// The path that a flag names, if it names one.
+    pub(super) fn path(&self, name: &str) -> Option<&Path> {
+        Some(self.value(name)).filter(|path| !path.is_empty()).map(Path::new)
     }
 
     /// A flag's value as another type, or etcd's error.
@@ -349,119 +432,83 @@ impl Settings {
         parsed.ok_or_else(|| self.invalid(name, "parse error"))
     }
 
+    /// Where an operator finds a flag: its name, its variable, or its line in the file.
+    pub(super) fn place(&self, name: &str) -> String {
+        self.place_in(name, self.set.get(name).unwrap_or(&SettingSource::Line))
+    }
+
+    /// [`Settings::place`], for a flag from this source.
+    pub(super) fn place_in(&self, name: &str, source: &SettingSource) -> String {
+        match source {
+            SettingSource::Line | SettingSource::Predecessor => format!("--{name}"),
+            SettingSource::Environment => variable(name),
+            SettingSource::File(place) => self.place_of_key(place),
+        }
+    }
+
+    /// The file, the line and the name of a key.
+    pub(super) fn place_of_key(&self, KeyPlace { line, keys }: &KeyPlace) -> String {
+        let file = self.file.as_ref().expect("a key is in a file").display();
+        format!("{file}, line {line}: {}", keys.join(".").escape_debug())
+    }
+
+    /// What an operator writes to set a flag: with a file its key, or else the flag.
+    pub(super) fn spelling(&self, name: &str) -> String {
+        let flag = flags().chain(flags::FILE_ONLY).find(|flag| flag.name == name);
+        match flag.filter(|_| self.has_file()) {
+            Some(flag) => flag.keys().join("."),
+            None => format!("--{name}"),
+        }
+    }
+
     /// etcd's error for an invalid value of a flag.
     pub(super) fn invalid(&self, name: &str, why: &str) -> ExitError {
-        invalid_value(name, self.text(name), self.set.get(name).copied(), why)
+        self.invalid_in(name, self.text(name), self.set.get(name), why)
+    }
+
+    fn invalid_in(
+        &self,
+        name: &str,
+        value: &str,
+        source: Option<&SettingSource>,
+        why: &str,
+    ) -> ExitError {
+        match source {
+            Some(SettingSource::Environment) => {
+                ExitError::new(format!("invalid value {value:?} for {}: {why}", variable(name)))
+            }
+            Some(SettingSource::File(place)) => {
+                ExitError::new(format!("{}: invalid value: {why}", self.place_of_key(place)))
+            }
+            _ => ExitError::syntax(format!("invalid value {value:?} for flag -{name}: {why}")),
+        }
     }
 }
 
-fn invalid_value(name: &str, value: &str, source: Option<SettingSource>, why: &str) -> ExitError {
-    if source == Some(SettingSource::Environment) {
-        return ExitError::new(format!("invalid value {value:?} for {}: {why}", variable(name)));
-    }
-    ExitError::syntax(format!("invalid value {value:?} for flag -{name}: {why}"))
-}
-
-/// The name and the kind of each flag that a command line may have.
-fn accepted_flags() -> impl Iterator<Item = (&'static str, Kind)> {
-    let experimental = experimental_flags().map(|flag| (flag.name, flag.kind()));
-    flags().map(|flag| (flag.name, flag.kind)).chain(experimental)
-}
-
-/// All flags for clap. As in etcd, repeated feature gates add up; of other flags the last one counts.
-fn command() -> Command {
-    let flags = accepted_flags().map(|(name, kind)| {
-        let adds_up = name == flag!("feature-gates");
-        let action = if adds_up { ArgAction::Append } else { ArgAction::Set };
-        let arg = Arg::new(name).long(name).action(action);
-        match kind == Kind::Switch {
-            true => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
-            false => arg.num_args(1).allow_hyphen_values(true),
-        }
-    });
-    Command::new("etcd")
-        .no_binary_name(true)
-        .disable_help_flag(true)
-        .disable_version_flag(true)
-        .args_override_self(true)
-        .arg(Arg::new("help").long("help").alias("h").action(ArgAction::SetTrue))
-        .arg(Arg::new("version").long("version").action(ArgAction::SetTrue))
-        .args(flags)
-}
-
-/// Converts arguments for clap: Go accepts one dash or two, and takes whatever follows a flag as
-/// its value.
-fn in_claps_form(args: impl IntoIterator<Item = String>) -> Result<Vec<String>, ExitError> {
-    let mut args = args.into_iter().peekable();
-    let mut out = Vec::new();
-    while let Some(arg) = args.next() {
-        if arg == "--" && args.peek().is_none() {
-            break;
-        }
-        let Some(text) = dashed(&arg) else {
-            return Err(ExitError::new(format!("{arg:?} is not a valid flag")));
-        };
-        let takes_next = text == "proxy"
-            || accepted_flags().any(|(name, kind)| name == text && kind != Kind::Switch);
-        match takes_next.then(|| args.next()).flatten() {
-            Some(value) => out.push(format!("--{text}={value}")),
-            None => out.push(format!("--{text}")),
+/// The flags and variables that ask for more than a default.
+fn displaced(line: &CommandLine, environment: &Environment) -> Vec<(&'static Flag, SettingSource)> {
+    let mut displaced = Vec::new();
+    for flag in flags().filter(|flag| flag.name != flag!("config-file")) {
+        let given = [
+            (line.value(flag), SettingSource::Line),
+            (environment.get(&flag.variable()).cloned(), SettingSource::Environment),
+        ];
+        for (value, source) in given {
+            let value = value.unwrap_or_default();
+            let read = flag.read(&value.to_string_lossy());
+            if !value.is_empty() && read.as_deref() != Ok(flag.default) {
+                displaced.push((flag, source));
+            }
         }
     }
-    // With these, manifests for etcd 3.5 turn off what is gone.
-    out.retain(|arg| arg != "--enable-v2=false" && arg != "--proxy=off");
-    Ok(out)
-}
-
-/// The error messages of Go's flag package, which scripts look for.
-fn in_gos_words(error: clap::Error) -> ExitError {
-    let named = match error.get(ContextKind::InvalidArg) {
-        Some(ContextValue::String(arg)) => arg.split([' ', '=']).next().unwrap_or_default(),
-        _ => "",
-    };
-    let name = named.trim_start_matches('-');
-    match error.kind() {
-        ErrorKind::UnknownArgument => {
-            ExitError::syntax(format!("flag provided but not defined: -{name}"))
-        }
-        ErrorKind::InvalidValue | ErrorKind::TooFewValues | ErrorKind::NoEquals => {
-            ExitError::syntax(format!("flag needs an argument: -{name}"))
-        }
-        _ => ExitError::syntax(error.to_string().lines().next().unwrap_or_default()),
-    }
-}
-
-/// The text of a flag after one dash or two.
-fn dashed(arg: &str) -> Option<&str> {
-    let text = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-'))?;
-    (!text.is_empty() && !text.starts_with(['-', '='])).then_some(text)
-}
-
-/// The text of `--help`.
-#[must_use]
-pub fn help() -> String {
-    let mut text = String::from(
-        "Usage:\n\n  etcd [flags]\n    Start a keel server, which serves etcd's API.\n\n  \
-         etcd --version\n    Show the versions of keel and of the API.\n\n  \
-         etcd healthcheck [flags]\n    Check whether the server that was started with these flags \
-         is ready: exit code 0 if it is,\n    else 1. Without flags, check the server of this \
-         container.\n\n  \
-         etcd check-flags [flags]\n    Judge the flags as a start does, without reading the \
-         files that they name, and exit.\n\n  \
-         etcd gateway start [flags]\n    Forward TCP connections to a cluster.\n\n  \
-         etcd grpc-proxy start [flags]\n    Serve clients with shared watches and a cache.\n\n\
-         Each flag can also be set by an environment variable: --data-dir is ETCD_DATA_DIR.\n\
-         The --experimental-* flags of etcd 3.5 and 3.6 act as their successors.\n",
-    );
-    text.push_str(&flags::help());
-    text
+    displaced
 }
 
 #[cfg(test)]
 impl Settings {
     /// The settings of a server with this command line.
     pub(super) fn of_line(args: &[impl AsRef<str>]) -> Settings {
-        match Settings::read(args.iter().map(|arg| arg.as_ref().to_owned()), []) {
+        match Settings::read(args.iter().map(AsRef::<str>::as_ref), []) {
             Ok(Invocation::Serve(settings)) => *settings,
             other => panic!("{other:?} is no server"),
         }
@@ -469,145 +516,4 @@ impl Settings {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::server::flags::Options;
-
-    fn read(args: &[&str], environment: &[(&str, &str)]) -> Result<Settings, ExitError> {
-        let args = args.iter().map(|arg| (*arg).to_owned());
-        let environment =
-            environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        match Settings::read(args, environment)? {
-            Invocation::Serve(settings) => Ok(*settings),
-            other => panic!("{other:?} is no server"),
-        }
-    }
-
-    #[test]
-    fn flags_are_read_as_go_reads_them() {
-        let settings = read(&["-name", "a", "--data-dir=/x", "--pre-vote=false"], &[]).expect("ok");
-        assert_eq!(settings.text("name"), "a");
-        assert_eq!(settings.text("data-dir"), "/x");
-        assert_eq!(settings.text("pre-vote"), "false");
-        assert_eq!(settings.text("snapshot-count"), "10000");
-    }
-
-    #[test]
-    fn whatever_stands_behind_a_flag_is_its_value() {
-        let settings =
-            read(&["--name", "-x", "--data-dir", "--name", "--name=b", "--log-level="], &[]);
-        let settings = settings.expect("ok");
-        assert_eq!(settings.text("name"), "b", "the last one wins");
-        assert_eq!(settings.text("data-dir"), "--name");
-        assert_eq!(settings.text("log-level"), "info", "an empty text, as of a template");
-        for help in ["-h", "--help", "-help"] {
-            let wanted = Settings::read([help.to_owned()], []);
-            assert!(matches!(wanted, Ok(Invocation::Help)), "{help}");
-        }
-    }
-
-    #[test]
-    fn the_environment_speaks_where_the_line_is_silent() {
-        let settings = read(&[], &[("ETCD_NAME", "n"), ("ETCD_DATA_DIR", "")]).expect("ok");
-        assert_eq!(settings.text("name"), "n");
-        assert!(!settings.is_set("data-dir"), "an empty variable says nothing");
-        let both = read(&["--name=a"], &[("ETCD_NAME", "n")]).expect_err("a conflict");
-        assert!(both.line.contains("shadowed") && both.code == 1);
-    }
-
-    #[test]
-    fn repeated_feature_gates_add_up() {
-        let args = ["--feature-gates=InitialCorruptCheck=true", "--feature-gates", "AllBeta=false"];
-        let gates = Options::of(&read(&args, &[]).expect("ok")).expect("they exist").feature_gates;
-        assert!(gates.on("InitialCorruptCheck") && !gates.on("FastLeaseKeepAlive"));
-    }
-
-    #[test]
-    fn an_experimental_flag_acts_as_its_successor_wherever_it_stands() {
-        let file = tempfile::NamedTempFile::new().expect("there is room");
-        for flag in experimental_flags() {
-            let value = match (flag.kind(), flag.successor) {
-                (_, Successor::Gate("TxnModeWriteWithSharedBuffer")) => "false",
-                (Kind::Switch, _) => "true",
-                (Kind::Duration, _) => "7s",
-                _ => "7",
-            };
-            let expected = match flag.successor {
-                Successor::SameName => value.to_owned(),
-                Successor::Gate(gate) => format!("{gate}={value}"),
-            };
-            std::fs::write(&file, format!("{}: {value}", flag.key())).expect("there is room");
-            for settings in [
-                read(&[&format!("--{}={value}", flag.name)], &[]),
-                read(&[], &[(&variable(flag.name), value)]),
-                read(&[&format!("--config-file={}", file.path().display())], &[]),
-            ] {
-                let settings = settings.expect(flag.name);
-                assert_eq!(settings.text(flag.target().name), expected);
-                let warnings: Vec<_> = settings.origins().filter(|line| line.warns).collect();
-                assert!(matches!(&warnings[..], [only] if only.fields[0].1 == flag.name));
-            }
-        }
-    }
-
-    #[test]
-    fn a_successor_counts_more_than_its_experimental_flag() {
-        let args = [
-            "--experimental-corrupt-check-time",
-            "1s",
-            "--experimental-initial-corrupt-check",
-            "--experimental-compact-hash-check-enabled",
-            "--feature-gates=InitialCorruptCheck=false",
-        ];
-        let settings = read(&args, &[("ETCD_CORRUPT_CHECK_TIME", "2s")]).expect("ok");
-        assert_eq!(settings.text("corrupt-check-time"), "2s");
-        let gates = Options::of(&settings).expect("they exist").feature_gates;
-        assert!(gates.on("CompactHashCheck") && !gates.on("InitialCorruptCheck"));
-        let invalid = read(&[], &[("ETCD_EXPERIMENTAL_MEMORY_MLOCK", "x")]).expect_err("invalid");
-        assert_eq!(
-            invalid.line,
-            "invalid value \"x\" for ETCD_EXPERIMENTAL_MEMORY_MLOCK: parse error"
-        );
-    }
-
-    #[test]
-    fn a_word_ahead_of_the_flags_asks_how_the_server_is() {
-        let asked = ["healthcheck", "--name=a"].map(String::from);
-        let wanted = Settings::read(asked, []).expect("ok");
-        let Invocation::Health(settings) = wanted else { panic!("{wanted:?} asks for no health") };
-        assert_eq!(settings.text("name"), "a");
-        assert!(read(&["--name=a", "healthcheck"], &[]).is_err(), "it stands ahead");
-    }
-
-    #[test]
-    fn what_cannot_act_is_refused_unless_it_is_the_default() {
-        let refused = read(&["--discovery=x"], &[]).expect_err("no discovery yet");
-        assert_eq!(
-            refused.line,
-            "--discovery \"x\" is not supported: v2 discovery is gone: see --discovery-token and \
-             --discovery-srv; leave the flag out"
-        );
-        assert!(read(&["--discovery="], &[]).is_ok());
-    }
-
-    #[test]
-    fn what_there_is_nothing_to_tune_for_is_accepted_and_reported() {
-        let args = ["--backend-batch-limit=9", "--raft-read-timeout=5s", "--enable-pprof"];
-        let settings = read(&args, &[]).expect("nobody has to change it");
-        let moot: Vec<_> = settings.moot().map(|(name, _)| name).collect();
-        assert_eq!(moot, ["backend-batch-limit", "enable-pprof"]);
-    }
-
-    #[test]
-    fn nonsense_is_refused_in_gos_words() {
-        let unknown = read(&["--nope"], &[]).expect_err("unknown");
-        assert_eq!(
-            (unknown.line.as_str(), unknown.code),
-            ("flag provided but not defined: -nope", 2)
-        );
-        let open = read(&["--name"], &[]).expect_err("open");
-        assert_eq!((open.line.as_str(), open.code), ("flag needs an argument: -name", 2));
-        let stray = read(&["stray"], &[]).expect_err("stray");
-        assert_eq!((stray.line.as_str(), stray.code), ("\"stray\" is not a valid flag", 1));
-    }
-}
+mod tests;

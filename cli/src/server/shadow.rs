@@ -14,7 +14,7 @@ mod record;
 mod report;
 mod survey;
 mod trial;
-mod voters;
+pub(super) mod voters;
 
 use super::discovery::has_begun;
 use super::flags::{FlagText, Options};
@@ -51,26 +51,28 @@ pub(super) fn endpoints(flag: FlagText<'_>) -> Result<Option<Vec<String>>, ExitE
 }
 
 /// Whether the member starts as a shadow. After a promotion the flags have no effect.
-pub(super) fn is_on(options: &Options) -> bool {
-    options.shadow_of.is_some() && !RecordFile::of(&options.data_dir()).is_closed()
+pub(super) fn is_on(options: &Options) -> Result<bool, ExitError> {
+    Ok(options.shadow_of.is_some() && !RecordFile::of(&options.data_dir()).is_closed()?)
 }
 
 /// Refuses flags that do not fit each other, or the directory.
 pub(super) fn check(options: &Options) -> Result<(), ExitError> {
     let dir = options.data_dir();
-    let (is_on, has_record, dir) = (is_on(options), RecordFile::of(&dir).exists(), dir.display());
+    let is_on = is_on(options)?;
+    let has_record = RecordFile::of(&dir).exists()?;
+    let dir = dir.display();
     let line = if options.shadow_dry_run && (!is_on || has_record) {
         String::from("--shadow-dry-run needs --shadow-of and an empty data directory")
     } else if !is_on && has_record {
         format!("{dir} belongs to a shadow: start it with --shadow-of until it is promoted")
-    } else if !is_on && would_bootstrap(options) {
+    } else if !is_on && would_bootstrap(options)? {
         format!(
             "{dir} was a promoted shadow's, and has no data: replace --shadow-of by --initial-cluster, \
              or empty it for a new trial"
         )
     } else if !is_on {
         return Ok(());
-    } else if !has_record && has_begun(options) {
+    } else if !has_record && has_begun(options)? {
         format!("{dir} belongs to a member: give the shadow an empty --data-dir")
     } else if let Some(name) = REFUSED.into_iter().find(|it| options.written.is_changed(it)) {
         format!("--{name} cannot be used with --shadow-of: leave it out until the promotion")
@@ -83,9 +85,9 @@ pub(super) fn check(options: &Options) -> Result<(), ExitError> {
 }
 
 /// Whether a former shadow has lost its data, and has no flag that leads it back to its cluster.
-fn would_bootstrap(options: &Options) -> bool {
+fn would_bootstrap(options: &Options) -> Result<bool, ExitError> {
     let has_way_back = options.initial_cluster.is_some() || options.autopilot_peers.is_some();
-    options.shadow_of.is_some() && !has_begun(options) && !has_way_back
+    Ok(options.shadow_of.is_some() && !has_way_back && !has_begun(options)?)
 }
 
 /// If the member starts as a shadow: adds it to its cluster unless it has run before, starts the trial, and sets the
@@ -95,15 +97,15 @@ pub(super) fn begin(
     config: &Config,
     logger: &Logger,
 ) -> Result<Option<Shadow>, ExitError> {
-    if !is_on(options) {
+    if !is_on(options)? {
         return Ok(None);
     }
     let (voters, file) = (Voters::of(options)?, RecordFile::of(&config.data_dir));
     voters.warn_of_invisible_end(logger);
     let mut record = file.read()?.unwrap_or_else(TrialRecord::new);
-    if !has_begun(options) {
+    if !has_begun(options)? {
         let enrolled = async {
-            let enrollment = enroll::check(&voters, config, file.exists(), logger).await?;
+            let enrollment = enroll::check(&voters, config, file.exists()?, logger).await?;
             if !record.initial_cluster.is_empty() && !enrollment.is_listed(config) {
                 let line = "this shadow was removed from its cluster: disable its service, or empty its directory for a new trial";
                 return Err(ExitError::new(line));

@@ -1,18 +1,19 @@
 //! The TLS flags: which files secure which ports, and checks for contradictions.
 //!
-//! Only `prepare` reads or creates certificates, when the server starts.
+//! Only `prepare` reads or creates certificates.
 
 mod files;
+mod idle;
 mod prepare;
 
 use super::flags::{FlagText, Options};
 use files::{CertificateRules, PortFlags, TlsFiles};
-use keel_host::tls::{ClientTls, Connector, Credentials, Suites, Trust};
+use keel_host::tls::{ClientTls, Connector, Credentials, Suites, Trust, authorities};
 use keel_server::Config;
 use keel_server::config::Listen;
-use keel_tools::connection::{TlsFlags, TlsSettings};
+use keel_tools::connection::{TlsFlags, TlsSettings, refuse_credentials};
 use keel_tools::exit::ExitError;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The TLS settings of all ports.
@@ -30,6 +31,7 @@ impl PortsTls {
         let clients = TlsFiles::of(PortFlags::of_clients(options), options)?;
         let peers = TlsFiles::of(PortFlags::of_peers(options), options)?;
         refuse_what_has_no_certificate(config, &clients, &peers)?;
+        idle::refuse(&options.written, config, &clients, &peers)?;
         refuse_both_at_one_address(config)?;
         Ok(PortsTls { suites, clients, peers })
     }
@@ -52,6 +54,11 @@ impl PortsTls {
         }
     }
 
+    /// The files of all ports, also those of certificates that the server would make.
+    pub(super) fn files(&self) -> impl Iterator<Item = &Path> {
+        [&self.clients, &self.peers].into_iter().flat_map(TlsFiles::paths)
+    }
+
     /// For a health check of this server. It accepts any certificate, since it knows the port.
     pub(super) fn to_itself(&self) -> Connector {
         let (shown, suites) = (self.clients.shown.clone(), self.suites.clone());
@@ -70,11 +77,12 @@ pub(super) fn years(flag: FlagText<'_>) -> Result<u32, ExitError> {
 /// Discovered members have to present a certificate for the domain, as in etcd, unless there is a
 /// CA file for peers.
 fn to_peers(options: &Options, connector: Connector) -> Connector {
-    match (&options.discovery_srv, &options.initial_cluster, &options.peer_trusted_ca_file) {
-        (Some(domain), Some(members), None) if members.contains("https://") => {
-            connector.expecting(domain.trim_end_matches('.'))
-        }
-        _ => connector,
+    let has_tls = options.initial_cluster.as_ref().is_some_and(|list| list.contains("https://"));
+    let is_asked = has_tls && options.peer_trusted_ca_file.is_none();
+    let domain = options.discovery_srv.as_ref().filter(|_| is_asked);
+    match domain.or(options.peer_server_name.as_ref()) {
+        Some(name) => connector.expecting(name.trim_end_matches('.')),
+        None => connector,
     }
 }
 
@@ -143,22 +151,24 @@ pub(super) fn check_client<'a>(
     let (cert, key) =
         (flags.cert.filter(|_| flags.key.is_none()), flags.key.filter(|_| flags.cert.is_none()));
     let tls = TlsSettings::of(TlsFlags { cert, key, cacert: None, ..flags })?;
-    endpoints.try_for_each(|endpoint| tls.address(endpoint).map(drop))
+    endpoints.try_for_each(|endpoint| {
+        refuse_credentials(endpoint).and_then(|()| tls.address(endpoint)).map(drop)
+    })
 }
 
 /// Whether a peer needs a certificate that a client does not have. Reads the files of the CAs.
 pub(super) fn are_peers_restricted(options: &Options) -> bool {
     let has_names =
         !options.peer_cert_allowed_cn.is_empty() || !options.peer_cert_allowed_hostname.is_empty();
-    let [peers, clients] =
-        [&options.peer_trusted_ca_file, &options.trusted_ca_file].map(|it| pem_blocks(it.as_ref()));
-    let is_plain = options.listen_peer_urls.iter().any(|it| it.url.starts_with("http://"));
-    !is_plain && (has_names || !peers.is_empty() && !peers.iter().any(|it| clients.contains(it)))
-}
-
-/// The blocks of a PEM file, without white space. TLS reports a file that cannot be read.
-fn pem_blocks(path: Option<&PathBuf>) -> Vec<String> {
-    let text = path.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
-    let blocks = text.split("-----BEGIN").skip(1).filter_map(|rest| rest.split("-----END").next());
-    blocks.map(|block| block.split_whitespace().collect()).collect()
+    // TLS reports a file that cannot be read. Here it proves no restriction.
+    let read = |file: &Option<PathBuf>| file.as_deref().map_or(Ok(Vec::new()), authorities);
+    let has_own_authorities =
+        || match (read(&options.peer_trusted_ca_file), read(&options.trusted_ca_file)) {
+            (Ok(peers), Ok(clients)) => {
+                !peers.is_empty() && !peers.iter().any(|authority| clients.contains(authority))
+            }
+            _ => false,
+        };
+    let is_plain = options.listen_peer_urls.iter().any(|listen| listen.url.starts_with("http://"));
+    !is_plain && (has_names || has_own_authorities())
 }

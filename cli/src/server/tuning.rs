@@ -57,7 +57,7 @@ tuning_flags! {
         "max-wals" => files.segments_kept;
         "pre-vote" => node.pre_vote;
         "quota-backend-bytes" => node.quota_bytes;
-        "raft-read-timeout";
+        "raft-read-timeout" => peer_read_timeout;
         "raft-write-timeout";
         "snapshot-catchup-entries" => node.catch_up_entries;
         "snapshot-count" => node.snapshot_count;
@@ -118,8 +118,12 @@ impl Tuning {
     pub fn read_in(dir: &Path, words: &[impl AsRef<str>]) -> Result<Tuning, String> {
         let words = Vec::from_iter(words.iter().map(AsRef::as_ref));
         let settings = settings_of(with_file_in(dir, &words))?;
-        let is_given = |name: &&str| settings.is_set(name) || settings.is_changed(name);
-        let values = Tuning::names().filter(is_given).map(|it| (it, plain_value(&settings, it)));
+        let is_emptied = |name: &str| settings.emptied().any(|(flag, _)| flag.name == name);
+        let is_given =
+            |name: &&str| settings.is_set(name) || settings.is_changed(name) || is_emptied(name);
+        let value =
+            |name| if is_emptied(name) { String::new() } else { plain_value(&settings, name) };
+        let values = Tuning::names().filter(is_given).map(|name| (name, value(name)));
         let tuning = Tuning { values: values.collect(), ignored: ignored(&settings, &words) };
         Options::of(&settings_of(tuning.words())?).map_err(|error| error.line)?;
         Ok(tuning)
@@ -245,8 +249,10 @@ fn settings_of(words: impl IntoIterator<Item = String>) -> Result<Settings, Stri
     }
 }
 
-/// The configuration of a server that has only these tuning flags. None of them names a file.
+/// The configuration of a server that has only these tuning flags. None of them names a file, and the working directory
+/// must not matter either.
 fn config_of(words: impl IntoIterator<Item = String>) -> Result<MemberConfig, String> {
+    let words = words.into_iter().chain([String::from("--data-dir=/nonexistent")]);
     let checked = CheckedConfig::of(&settings_of(words)?);
     checked.and_then(|checked| checked.with_files()).map_err(|error| error.line)
 }

@@ -8,7 +8,7 @@ use keel_wire::messages::urls::{list, normalize_url, split_host_port};
 
 /// URLs at which others reach this member.
 pub(super) fn advertised(flag: FlagText<'_>) -> Result<Vec<String>, ExitError> {
-    let urls = list(flag.text()).map_err(|why| flag.refused(why))?;
+    let urls = list(&without_fragments(flag.text())).map_err(|why| flag.refused(why))?;
     match urls.iter().find(|url| split_host_port(url).0.is_empty()) {
         Some(url) => Err(flag.refused(format!("unexpected empty host ({url})"))),
         None => Ok(urls),
@@ -18,7 +18,10 @@ pub(super) fn advertised(flag: FlagText<'_>) -> Result<Vec<String>, ExitError> {
 /// URLs to listen on, each once.
 pub(super) fn listened(flag: FlagText<'_>) -> Result<Vec<Listen>, ExitError> {
     let mut all = Vec::new();
-    for text in flag.text().split(',').filter(|text| !text.trim().is_empty()) {
+    for text in without_fragments(flag.text()).split(',').filter(|_| !flag.text().is_empty()) {
+        if text.trim().is_empty() {
+            return Err(flag.refused("the list has an empty item: fill it, or remove its comma"));
+        }
         let url = normalize_url(text).map_err(|why| flag.refused(why))?;
         let addr = listen_address(&url).map_err(|why| flag.refused(why))?;
         if all.iter().all(|one: &Listen| one.url != url) {
@@ -26,6 +29,21 @@ pub(super) fn listened(flag: FlagText<'_>) -> Result<Vec<Listen>, ExitError> {
         }
     }
     Ok(all)
+}
+
+/// Members as `name=url`, or none.
+pub(super) fn members(flag: FlagText<'_>) -> Result<Option<String>, ExitError> {
+    Ok(flag.plain::<Option<String>>()?.map(|members| without_fragments(&members)))
+}
+
+/// systemd leaves a comment behind a quoted value in the variable. To etcd that is a URL's fragment, and does no harm.
+fn without_fragments(list: &str) -> String {
+    let cut = |item: &str| {
+        let url = item.find("://").unwrap_or(item.len());
+        let end = item[url..].find('#').map_or(item.len(), |fragment| url + fragment);
+        item[..end].to_owned()
+    };
+    Vec::from_iter(list.split(',').map(cut)).join(",")
 }
 
 /// URLs of other members, or none.
@@ -36,9 +54,10 @@ pub(super) fn optional(flag: FlagText<'_>) -> Result<Vec<String>, ExitError> {
     }
 }
 
-/// Origins of web pages, or `*`.
+/// Origins of web pages, `*`, or none.
 pub(super) fn origins(flag: FlagText<'_>) -> Result<Vec<String>, ExitError> {
     match flag.text() {
+        "" => Ok(Vec::new()),
         "*" => Ok(vec![String::from("*")]),
         text => {
             text.split(',').map(|url| normalize_url(url).map_err(|why| flag.invalid(why))).collect()
@@ -46,7 +65,7 @@ pub(super) fn origins(flag: FlagText<'_>) -> Result<Vec<String>, ExitError> {
     }
 }
 
-/// Host names. An empty one counts, so that a lone comma does not allow all.
+/// Host names. As in etcd, an empty one counts.
 pub(super) fn hosts(flag: FlagText<'_>) -> Result<Vec<String>, ExitError> {
     Ok(flag.text().split(',').map(String::from).collect())
 }

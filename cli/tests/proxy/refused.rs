@@ -83,7 +83,12 @@ fn a_protection_that_cannot_act_is_refused() {
     for (command, flags, why) in table {
         let words = format!("{command} start {places} {}", flags.replace("CA", &ca));
         Tool::ours("etcd").in_dir(dir.path()).run(&words).says(1, why);
+        // Only a start makes its own certificate.
+        if !flags.contains("validity") {
+            Tool::ours("etcd").in_dir(dir.path()).run(&format!("check-flags {words}")).says(1, why);
+        }
     }
+    Tool::ours("etcd").ok(&format!("check-flags grpc-proxy start {places} --auto-tls"));
 }
 
 #[test]

@@ -123,9 +123,7 @@ fn rewrite_as_pem(list: &str) {
 
 #[test]
 fn a_member_makes_its_own_certificate() {
-    let mut secured = Secured::start(&["--auto-tls", "--client-cert-auth"]);
-    let log = secured.server.log();
-    assert_contains(&log, "clients are not asked for certificates");
+    let mut secured = Secured::start(&["--auto-tls"]);
     let own = secured.server.data_dir().join("fixtures/client/cert.pem").display().to_string();
     assert_eq!(secured.put(&["--cacert", &own]), Ok(()));
     let before = files::read(&own);

@@ -35,12 +35,16 @@ use unread::WholeLine;
 ///
 /// The exit code, after help or an error was printed.
 pub fn parse<P: Parser>() -> Result<(P, ArgMatches), ExitCode> {
+    parse_words(&Vec::from_iter(std::env::args_os().skip(1)))
+}
+
+/// [`parse`], for these words in the place of the process's arguments.
+pub fn parse_words<P: Parser>(words: &[OsString]) -> Result<(P, ArgMatches), ExitCode> {
     let tool = with_help(P::command());
-    let words: Vec<OsString> = std::env::args_os().skip(1).collect();
-    if let Some(answered) = candidates::answer(&tool, &words) {
+    if let Some(answered) = candidates::answer(&tool, words) {
         return Err(answered);
     }
-    let found = find(&tool, &words);
+    let found = find(&tool, words);
     if found.names() == [HELP] {
         return Err(refusal::topic(&found));
     }

@@ -104,6 +104,19 @@ impl GrpcProxy {
         Ok(())
     }
 
+    /// The refusals of [`run`](GrpcProxy::run) that need no network. It makes no certificate.
+    pub(crate) fn check_with_files(&self) -> Result<(), ExitError> {
+        self.check()?;
+        self.suites()?;
+        if [&self.cert_file, &self.key_file, &self.trusted_ca_file]
+            .iter()
+            .any(|file| !file.is_empty())
+        {
+            self.server()?;
+        }
+        self.check_endpoints(self.named.given(), &self.secure()?)
+    }
+
     fn remark(&self, logger: &Logger) {
         let moot = [
             (self.enable_pprof, "enable-pprof", "there is no Go runtime to profile"),

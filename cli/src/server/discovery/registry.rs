@@ -52,6 +52,6 @@ fn tls_flags(options: &Options) -> TlsFlags<'_> {
         cacert: options.discovery_cacert.as_deref(),
         plain: options.discovery_insecure_transport,
         blind: options.discovery_insecure_skip_tls_verify,
-        domain: None,
+        domain: options.discovery_server_name.as_deref(),
     }
 }

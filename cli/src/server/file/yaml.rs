@@ -1,125 +1,235 @@
-//! Reads YAML as etcd's library does, which turns it into JSON.
+//! Reads YAML into a tree that keeps what the settings need: the line of each key, and how a value was written.
 
-use super::respell::respelled;
-use crate::server::values::yaml_number;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use serde::Deserialize;
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
-use serde::de::{EnumAccess, VariantAccess};
-use serde_json::{Map, Value};
-use std::borrow::Cow;
-use std::fmt;
+use granit_parser::{Event, Parser, ScanError, StrInput, Tag};
+use std::collections::BTreeMap;
 
-/// The first document of a text; `null` if it has none.
-pub(super) fn first_document(text: &str) -> Result<Value, serde_yaml_ng::Error> {
-    let text = &respelled(text);
-    let first = serde_yaml_ng::Deserializer::from_str(text).next();
-    first.map_or(Ok(Value::Null), |document| Reader { text }.deserialize(document))
+/// The most that a file may amount to with its aliases written out, in bytes. A few lines can stand for gigabytes.
+pub(super) const BYTES_MAX: usize = 1 << 20;
+/// What a value counts besides its text.
+const NODE_BYTES: usize = 32;
+/// The most lists and maps within each other. The deepest setting is in the fourth.
+const DEPTH_MAX: usize = 32;
+/// These end a line for etcd's parser, and not in YAML 1.2, where a comment would swallow the keys behind them.
+const OLD_LINE_ENDS: [char; 3] = ['\u{85}', '\u{2028}', '\u{2029}'];
+
+/// A value.
+#[derive(Clone, Debug)]
+pub(super) enum Node {
+    Null,
+    /// Without quotes, so it may be a number.
+    Bare(String),
+    Text(String),
+    List(Vec<Node>),
+    /// In the order of the file, with merges written out. Of equal keys the last counts, as in etcd.
+    Map(Vec<Entry>),
 }
 
-/// Follows merge keys. serde_yaml_ng can do that too, but lets a key win over a merge that comes after it, and refuses
-/// repeated keys. In etcd, whatever comes last wins.
-#[derive(Clone, Copy)]
+/// A key with its value.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) key: String,
+    pub(super) line: usize,
+    /// Whether the value has an anchor, and so may stand here only to be used elsewhere.
+    pub(super) has_anchor: bool,
+    pub(super) value: Node,
+}
+
+/// What is wrong with a file. It quotes no value, since that may be a password.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Mistake {
+    pub(super) line: usize,
+    pub(super) why: String,
+}
+
+impl Node {
+    /// The entries of a map; none for any other value.
+    pub(super) fn entries(&self) -> &[Entry] {
+        if let Node::Map(entries) = self { entries } else { &[] }
+    }
+
+    /// The text of a single value.
+    pub(super) fn text(&self) -> Option<&str> {
+        if let Node::Bare(text) | Node::Text(text) = self { Some(text) } else { None }
+    }
+}
+
+impl From<ScanError> for Mistake {
+    fn from(error: ScanError) -> Mistake {
+        Mistake { line: error.marker().line(), why: format!("invalid YAML: {}", error.kind()) }
+    }
+}
+
+/// The documents of a text.
+pub(super) fn documents(text: &str) -> Result<Vec<Node>, Mistake> {
+    if let Some((before, _)) = text.split_once(OLD_LINE_ENDS) {
+        let why = "Unicode's line ends are not supported: save the file with LF or CR LF".into();
+        return Err(Mistake { line: before.split('\n').count(), why });
+    }
+    // These make the parser read as etcd's does.
+    let options = granit_parser::options! {
+        block_scalar_eof_without_line_feed: true,
+        bom_inside_document_as_content: true,
+        emit_comments: false,
+        flow_nesting_limit: DEPTH_MAX,
+        block_nesting_limit: DEPTH_MAX,
+    };
+    let events = Parser::new_from_str_with_options(text, options);
+    let mut reader = Reader { events, line: 1, bytes: 0, anchors: BTreeMap::new() };
+    let mut documents = Vec::new();
+    loop {
+        match reader.next_event()? {
+            Event::StreamEnd { .. } => return Ok(documents),
+            event if event.is_node() => documents.push(reader.node(event)?),
+            _ => {}
+        }
+    }
+}
+
 struct Reader<'a> {
-    text: &'a str,
+    events: Parser<'a, StrInput<'a>>,
+    /// The line of the last event.
+    line: usize,
+    /// What the values so far amount to.
+    bytes: usize,
+    /// Each value that has an anchor, and what it amounts to.
+    anchors: BTreeMap<usize, (Node, usize)>,
 }
 
-/// A key, which is a part of the text unless it has escapes.
-#[derive(Deserialize)]
-struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
-
-impl Reader<'_> {
-    /// In quotes, `<<` is a key like any other. serde does not pass quotes on, so they are looked up in the text.
-    fn is_merge(self, key: &str) -> bool {
-        let start = key.as_ptr().addr().checked_sub(self.text.as_ptr().addr());
-        let before = start.and_then(|start| self.text.get(..start));
-        key == "<<" && !before.is_some_and(|it| it.ends_with(['"', '\'']))
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for Reader<'_> {
-    type Value = Value;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        deserializer.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Reader<'_> {
-    type Value = Value;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("any valid JSON value")
+impl<'a> Reader<'a> {
+    fn next_event(&mut self) -> Result<Event<'a>, Mistake> {
+        let (event, span) = self.events.next().ok_or_else(|| self.mistake("it ends early"))??;
+        self.line = span.start.line();
+        Ok(event)
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
-        let mut map = Map::new();
-        while let Some(Key(key)) = entries.next_key()? {
-            let sources = match entries.next_value_seed(self)? {
-                value if !self.is_merge(&key) => {
-                    map.insert(key.into_owned(), value);
-                    continue;
-                }
-                Value::Array(sources) => sources,
-                source => vec![source],
-            };
-            // Within one merge, the first source wins.
-            for source in sources.into_iter().rev() {
-                let Value::Object(source) = source else {
-                    return Err(Error::custom("<< needs a map, or a list of maps"));
-                };
-                map.extend(source);
+    /// The value that begins with an event.
+    fn node(&mut self, event: Event<'a>) -> Result<Node, Mistake> {
+        let before = self.bytes;
+        let node = match &event {
+            Event::Scalar { value, style, tag, .. } => {
+                self.count(value.len())?;
+                self.scalar(value, style.is_plain(), tag.as_deref())?
+            }
+            Event::SequenceStart { .. } => self.list()?,
+            Event::MappingStart { .. } => self.map()?,
+            _ => self.aliased(event.alias_id())?,
+        };
+        self.count(NODE_BYTES)?;
+        if let Some(anchor) = event.anchor_id() {
+            let bytes = self.bytes - before;
+            self.anchors.insert(anchor, (node.clone(), bytes));
+        }
+        Ok(node)
+    }
+
+    /// As in etcd, an unknown tag makes a text.
+    fn scalar(&self, text: &str, is_plain: bool, tag: Option<&Tag>) -> Result<Node, Mistake> {
+        let is_null = matches!(text, "" | "~" | "null" | "Null" | "NULL");
+        Ok(match tag.map(|tag| tag.original()).as_deref() {
+            None if is_plain && is_null => Node::Null,
+            None if is_plain => Node::Bare(text.to_owned()),
+            Some("!!null") if is_null => Node::Null,
+            Some("!!bool" | "!!int" | "!!float" | "!!merge") => Node::Bare(text.to_owned()),
+            Some("!!binary") => {
+                let bytes = BASE64_STANDARD.decode(text.replace(['\r', '\n'], "")).ok();
+                let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+                Node::Text(text.ok_or_else(|| self.mistake("!!binary needs a text in base64"))?)
+            }
+            _ => Node::Text(text.to_owned()),
+        })
+    }
+
+    fn list(&mut self) -> Result<Node, Mistake> {
+        let mut items = Vec::new();
+        loop {
+            match self.next_event()? {
+                Event::SequenceEnd { .. } => return Ok(Node::List(items)),
+                event => items.push(self.node(event)?),
             }
         }
-        Ok(Value::Object(map))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        std::iter::from_fn(|| items.next_element_seed(self).transpose()).collect()
+    fn map(&mut self) -> Result<Node, Mistake> {
+        let mut entries = Vec::new();
+        loop {
+            let event = self.next_event()?;
+            if matches!(event, Event::MappingEnd { .. }) {
+                return Ok(Node::Map(entries));
+            }
+            let line = self.line;
+            let key = self.node(event)?;
+            let event = self.next_event()?;
+            let has_anchor = event.anchor_id().is_some();
+            let value = self.node(event)?;
+            let mistake = |why: &str| Mistake { line, why: why.into() };
+            match key {
+                Node::Bare(key) if key == "<<" => {
+                    let merged = merged(value);
+                    entries.extend(merged.ok_or(mistake("<< needs a map, or a list of maps"))?);
+                }
+                Node::Bare(key) | Node::Text(key) => {
+                    entries.push(Entry { key, line, has_anchor, value });
+                }
+                _ => return Err(mistake("a key must be a text")),
+            }
+        }
     }
 
-    /// A value with a tag. As in etcd, an unknown tag means nothing.
-    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Value, A::Error> {
-        let (tag, value): (String, _) = tagged.variant()?;
-        let meant = match (tag.as_str(), value.newtype_variant_seed(self)?) {
-            ("binary", value) => value.as_str().and_then(decoded).map(Value::String),
-            ("int" | "float", Value::String(text)) => yaml_number(&text).map(Value::Number),
-            (_, value) => Some(value),
-        };
-        meant.ok_or_else(|| Error::custom(format!("invalid value for the tag !!{tag}")))
+    fn aliased(&mut self, anchor: Option<usize>) -> Result<Node, Mistake> {
+        let found = anchor.and_then(|anchor| self.anchors.get(&anchor)).cloned();
+        let (node, bytes) = found.ok_or_else(|| self.mistake("a value cannot contain itself"))?;
+        self.count(bytes)?;
+        Ok(node)
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<Value, E> {
-        Ok(text.into())
+    fn count(&mut self, bytes: usize) -> Result<(), Mistake> {
+        self.bytes += bytes;
+        match self.bytes > BYTES_MAX {
+            true => Err(self.mistake("the values amount to more than 1 MiB, with their aliases")),
+            false => Ok(()),
+        }
     }
 
-    fn visit_bool<E>(self, is_on: bool) -> Result<Value, E> {
-        Ok(is_on.into())
-    }
-
-    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
-        Ok(number.into())
-    }
-
-    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
-        Ok(number.into())
-    }
-
-    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
-        Ok(number.into())
-    }
-
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_none<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
+    fn mistake(&self, why: &str) -> Mistake {
+        Mistake { line: self.line, why: why.into() }
     }
 }
 
-/// The text in some lines of base64.
-fn decoded(lines: &str) -> Option<String> {
-    let bytes = BASE64_STANDARD.decode(lines.replace(['\r', '\n'], "")).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
+/// The entries that a merge key adds, if its value is valid. Within one merge, the first source wins.
+fn merged(value: Node) -> Option<Vec<Entry>> {
+    let sources = match value {
+        Node::List(sources) => sources,
+        source => vec![source],
+    };
+    let mut entries = Vec::new();
+    for source in sources.into_iter().rev() {
+        let Node::Map(source) = source else { return None };
+        entries.extend(source);
+    }
+    Some(entries)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistake_has_its_line_and_no_value() {
+        let doubling = |n: usize| format!("a{}: &a{0} [*a{n}, *a{n}]\n", n + 1);
+        let bomb = format!("a0: &a0 secret\n{}", String::from_iter((0..60).map(doubling)));
+        for (text, line, why) in [
+            ("a: b\nc: 'secret", 2, "invalid YAML"),
+            ("a: b\n<<: secret", 2, "<< needs a map"),
+            ("a: !!binary secret", 1, "needs a text in base64"),
+            ("a: &a [*a]", 1, "cannot contain itself"),
+            ("a: b\n# secret\u{85}c: d", 2, "line ends"),
+            (&"[".repeat(100_000), 1, "invalid YAML"),
+            (&bomb, 13, "more than 1 MiB"),
+        ] {
+            let mistake = documents(text).expect_err(why);
+            assert!(mistake.why.contains(why) && !mistake.why.contains("secret"), "{mistake:?}");
+            assert_eq!(mistake.line, line, "{why}");
+        }
+    }
 }

@@ -4,6 +4,7 @@ use super::{Flag, Options};
 use crate::server::settings::Settings;
 use crate::server::values;
 use keel_tools::exit::ExitError;
+use secrecy::SecretString;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -100,9 +101,9 @@ impl<'a> FlagText<'a> {
         self.settings.invalid(self.name, &why.to_string())
     }
 
-    /// An error that names only the flag.
+    /// An error that names only the place of the flag.
     pub(in crate::server) fn refused(self, why: impl Display) -> ExitError {
-        ExitError::new(format!("--{}: {why}", self.name))
+        ExitError::new(format!("{}: {why}", self.settings.place(self.name)))
     }
 }
 
@@ -135,6 +136,8 @@ plain! {
     bool, i64, u32, u64, usize => |flag| flag.settings.parsed(flag.name);
     Duration => |flag| flag.settings.duration(flag.name);
     String => |flag| Ok(flag.text().to_owned());
-    Option<String>, Option<PathBuf> => |flag| Ok((!flag.text().is_empty()).then(|| flag.text().into()));
+    SecretString => |flag| Ok(flag.text().into());
+    Option<String> => |flag| Ok((!flag.text().is_empty()).then(|| flag.text().into()));
+    Option<PathBuf> => |flag| Ok(flag.settings.path(flag.name).map(PathBuf::from));
     Vec<String> => |flag| Ok(values::names(flag.text()));
 }

@@ -3,6 +3,7 @@
 //! A row is the flag's help, and then `kind(name, default) => field: Type = parser;`. It gives [`Options`] that
 //! field. A type that is [`Plain`](super::row::Plain) needs no parser. A flag that has no effect has no field.
 
+use super::Empty::{Refused, Required, Unset, UnsetInFile, Value};
 use super::row::{IfUsed, RowReader, if_used};
 use super::{Flag, Group, Kind};
 use crate::server::authentication::{self, TokenOptions};
@@ -16,21 +17,29 @@ use keel_server::config::{
     AuditLevel, CommitMethod, InitialMembership, Level, Listen, LogFormat, LogOutput,
     RollbackSetting, Rotation,
 };
+use secrecy::SecretString;
 use std::path::PathBuf;
 use std::time::Duration;
 
 const NO_DISCOVERY: &str = "v2 discovery is gone: see --discovery-token and --discovery-srv";
 const NO_KEEPING: &str = "the discovery service is polled every second";
 const NO_BACKEND: &str = "there is no bbolt backend";
-const NO_TUNING: &str = "the timeout is always 5s";
 const NO_SOCKETS: &str = "listeners set the socket options that they need";
 
-const CLIENTS: &str = "client-transport-security";
-const PEERS: &str = "peer-transport-security";
+pub(in crate::server) const CLIENTS: &str = "client-transport-security";
+pub(in crate::server) const PEERS: &str = "peer-transport-security";
 pub(in crate::server) const CLIENT_NAMES: &str = "client-transport-security.allowed-cn";
 
 const fn text(name: &'static str, default: &'static str) -> Flag {
     Flag::new(Kind::Text, name, default)
+}
+
+const fn list(name: &'static str, default: &'static str) -> Flag {
+    Flag::new(Kind::List, name, default)
+}
+
+const fn path(name: &'static str, default: &'static str) -> Flag {
+    Flag::new(Kind::Path, name, default)
 }
 
 const fn switch(name: &'static str, default: &'static str) -> Flag {
@@ -57,13 +66,13 @@ pub(in crate::server) const FILE_ONLY: &[Flag] = ALL.last().expect("there are gr
 table! {
     "Member" {
         /// YAML or JSON file with all settings; other flags and variables are then ignored.
-        text("config-file", "");
+        path("config-file", "");
         /// Human-readable name of this member, as used in --initial-cluster.
         text("name", "default") => name: String;
         /// Directory of this member's data; by default ${name}.etcd.
-        text("data-dir", "") => data_dir: Option<PathBuf>;
+        path("data-dir", "") => data_dir: Option<PathBuf>;
         /// Separate directory for the write-ahead log, for example on a faster disk.
-        text("wal-dir", "") => wal_dir: Option<PathBuf>;
+        path("wal-dir", "") => wal_dir: Option<PathBuf>;
         /// Log entries between two checkpoints.
         count("snapshot-count", "10000") => snapshot_count: u64;
         /// Milliseconds between two heartbeats of a leader.
@@ -74,11 +83,13 @@ table! {
         switch("initial-election-tick-advance", "true")
             .moot("a lone member leads at once, others always wait the whole timeout");
         /// URLs to listen on for other members.
-        text("listen-peer-urls", "http://localhost:2380") => listen_peer_urls: Vec<Listen> = urls::listened;
+        list("listen-peer-urls", "http://localhost:2380").empty(Unset)
+            => listen_peer_urls: Vec<Listen> = urls::listened;
         /// URLs to listen on for clients.
-        text("listen-client-urls", "http://localhost:2379") => listen_client_urls: Vec<Listen> = urls::listened;
+        list("listen-client-urls", "http://localhost:2379").empty(Unset)
+            => listen_client_urls: Vec<Listen> = urls::listened;
         /// URLs for the JSON gateway and the HTTP endpoints only; --listen-client-urls then serve gRPC only.
-        text("listen-client-http-urls", "") => listen_client_http_urls: Vec<Listen> = urls::listened;
+        list("listen-client-http-urls", "") => listen_client_http_urls: Vec<Listen> = urls::listened;
         /// Maximum checkpoints to keep; 0 limits only their size.
         count("max-snapshots", "5") => max_snapshots: usize;
         /// Maximum older WAL files to keep; 0 keeps all while there is room.
@@ -111,32 +122,34 @@ table! {
         switch("socket-reuse-address", "false").moot(NO_SOCKETS);
         /// Serves the API as JSON under /v3/.
         switch("enable-grpc-gateway", "true") => enable_grpc_gateway: bool;
-        /// Timeout for reads from a peer's connection.
-        duration("raft-read-timeout", "5s").moot(NO_TUNING);
+        /// How long a peer's stream may be silent, at least 5s. Give it the value that the cluster's members of etcd have.
+        duration("raft-read-timeout", "5s") => raft_read_timeout: Duration;
         /// Timeout for writes to a peer's connection.
-        duration("raft-write-timeout", "5s").moot(NO_TUNING);
+        duration("raft-write-timeout", "5s").moot("the timeout is always 5s");
         /// Features to turn on or off, as Name=true,Name=false; see the list of gates.
-        text("feature-gates", "") => feature_gates: FeatureGates = FeatureGates::of;
+        list("feature-gates", "") => feature_gates: FeatureGates = FeatureGates::of;
     }
 
     "Clustering" {
         /// URLs at which the other members reach this one.
-        text("initial-advertise-peer-urls", "http://localhost:2380")
+        list("initial-advertise-peer-urls", "http://localhost:2380").empty(Unset)
             => initial_advertise_peer_urls: Vec<String> = urls::advertised;
         /// Initial members, as name=url,name=url; only used by a new member.
-        text("initial-cluster", "") => initial_cluster: Option<String>;
+        list("initial-cluster", "").empty(Refused) => initial_cluster: Option<String> = urls::members;
         /// new to bootstrap a cluster, existing to join one; only used by a new member.
-        text("initial-cluster-state", "new") => initial_cluster_state: InitialMembership = config::cluster_state;
+        text("initial-cluster-state", "new").empty(UnsetInFile)
+            => initial_cluster_state: InitialMembership = config::cluster_state;
         /// Token that tells clusters with equal URLs apart; only used by a new member.
-        text("initial-cluster-token", "etcd-cluster") => initial_cluster_token: String;
+        text("initial-cluster-token", "etcd-cluster").empty(Value) => initial_cluster_token: String;
         /// URLs at which clients reach this member, as the member list shows them.
-        text("advertise-client-urls", "http://localhost:2379") => advertise_client_urls: Vec<String> = urls::advertised;
+        list("advertise-client-urls", "http://localhost:2379").empty(Unset)
+            => advertise_client_urls: Vec<String> = urls::advertised;
         /// URL of a v2 discovery service.
         text("discovery", "").gone(NO_DISCOVERY);
         /// Token of the cluster to bootstrap, at a discovery service.
         text("discovery-token", "").at(&["discovery-config", "token"]) => discovery_token: Option<String>;
         /// Endpoints of the etcd cluster that is the discovery service.
-        text("discovery-endpoints", "").at(&["discovery-config", "client", "endpoints"])
+        list("discovery-endpoints", "").empty(Refused).at(&["discovery-config", "client", "endpoints"])
             => discovery_endpoints: Option<String>;
         /// Timeout for connecting to the discovery service.
         duration("discovery-dial-timeout", "2s").at(&["discovery-config", "client", "dial-timeout"])
@@ -170,7 +183,7 @@ table! {
             => discovery_user: Option<String>;
         /// Password of --discovery-user.
         text("discovery-password", "").at(&["discovery-config", "client", "auth", "password"])
-            => discovery_password: String;
+            => discovery_password: SecretString;
         /// What to do if v2 discovery fails.
         text("discovery-fallback", "exit").gone(NO_DISCOVERY);
         /// HTTP proxy for a v2 discovery service.
@@ -184,7 +197,7 @@ table! {
         /// Lets a member ask whether it could win before it starts an election.
         switch("pre-vote", "true") => pre_vote: bool;
         /// History to keep, as a time or a number of revisions; 0 turns auto-compaction off.
-        text("auto-compaction-retention", "0") => auto_compaction_retention: String;
+        text("auto-compaction-retention", "0").empty(Unset) => auto_compaction_retention: String;
         /// Whether the retention is a time (periodic; a bare number counts hours) or revisions (revision).
         text("auto-compaction-mode", "periodic") => auto_compaction_mode: CompactionMode = compaction::mode;
         /// Phase of the v2 store's deprecation.
@@ -193,40 +206,40 @@ table! {
 
     "Security" {
         /// Certificate file of the client port.
-        text("cert-file", "").at(&[CLIENTS, "cert-file"]) => cert_file: String;
+        path("cert-file", "").at(&[CLIENTS, "cert-file"]) => cert_file: Option<PathBuf>;
         /// Key file of the client port.
-        text("key-file", "").at(&[CLIENTS, "key-file"]) => key_file: String;
+        path("key-file", "").at(&[CLIENTS, "key-file"]) => key_file: Option<PathBuf>;
         /// Requires a certificate of each client.
         switch("client-cert-auth", "false").at(&[CLIENTS, "client-cert-auth"]) => client_cert_auth: bool;
         /// Client certificate file for this member's own requests to client URLs.
-        text("client-cert-file", "").at(&[CLIENTS, "client-cert-file"]) => client_cert_file: String;
+        path("client-cert-file", "").at(&[CLIENTS, "client-cert-file"]) => client_cert_file: Option<PathBuf>;
         /// Key file for --client-cert-file.
-        text("client-key-file", "").at(&[CLIENTS, "client-key-file"]) => client_key_file: String;
+        path("client-key-file", "").at(&[CLIENTS, "client-key-file"]) => client_key_file: Option<PathBuf>;
         /// File of revoked client certificates.
-        text("client-crl-file", "") => client_crl_file: Option<PathBuf>;
+        path("client-crl-file", "") => client_crl_file: Option<PathBuf>;
         /// Host names, one of which a client's certificate must have.
-        text("client-cert-allowed-hostname", "").at(&[CLIENTS, "allowed-hostname"])
+        list("client-cert-allowed-hostname", "").empty(Refused).at(&[CLIENTS, "allowed-hostname"])
             => client_cert_allowed_hostname: Vec<String>;
         /// File of CAs that sign clients' certificates.
-        text("trusted-ca-file", "").at(&[CLIENTS, "trusted-ca-file"]) => trusted_ca_file: Option<PathBuf>;
+        path("trusted-ca-file", "").at(&[CLIENTS, "trusted-ca-file"]) => trusted_ca_file: Option<PathBuf>;
         /// Serves clients with a certificate that the server generates.
         switch("auto-tls", "false").at(&[CLIENTS, "auto-tls"]) => auto_tls: bool;
         /// Certificate file of the peer port.
-        text("peer-cert-file", "").at(&[PEERS, "cert-file"]) => peer_cert_file: String;
+        path("peer-cert-file", "").at(&[PEERS, "cert-file"]) => peer_cert_file: Option<PathBuf>;
         /// Key file of the peer port.
-        text("peer-key-file", "").at(&[PEERS, "key-file"]) => peer_key_file: String;
+        path("peer-key-file", "").at(&[PEERS, "key-file"]) => peer_key_file: Option<PathBuf>;
         /// Requires a certificate of each peer.
         switch("peer-client-cert-auth", "false").at(&[PEERS, "client-cert-auth"]) => peer_client_cert_auth: bool;
         /// Client certificate file for requests to peers; --peer-cert-file if unset.
-        text("peer-client-cert-file", "").at(&[PEERS, "client-cert-file"]) => peer_client_cert_file: String;
+        path("peer-client-cert-file", "").at(&[PEERS, "client-cert-file"]) => peer_client_cert_file: Option<PathBuf>;
         /// Key file for --peer-client-cert-file.
-        text("peer-client-key-file", "").at(&[PEERS, "client-key-file"]) => peer_client_key_file: String;
+        path("peer-client-key-file", "").at(&[PEERS, "client-key-file"]) => peer_client_key_file: Option<PathBuf>;
         /// File of CAs that sign peers' certificates.
-        text("peer-trusted-ca-file", "").at(&[PEERS, "trusted-ca-file"]) => peer_trusted_ca_file: Option<PathBuf>;
+        path("peer-trusted-ca-file", "").at(&[PEERS, "trusted-ca-file"]) => peer_trusted_ca_file: Option<PathBuf>;
         /// Common names, one of which a peer's certificate must have.
-        text("peer-cert-allowed-cn", "").at(&[PEERS, "allowed-cn"]) => peer_cert_allowed_cn: Vec<String>;
+        list("peer-cert-allowed-cn", "").empty(Refused).at(&[PEERS, "allowed-cn"]) => peer_cert_allowed_cn: Vec<String>;
         /// Host names, one of which a peer's certificate must have.
-        text("peer-cert-allowed-hostname", "").at(&[PEERS, "allowed-hostname"])
+        list("peer-cert-allowed-hostname", "").empty(Refused).at(&[PEERS, "allowed-hostname"])
             => peer_cert_allowed_hostname: Vec<String>;
         /// Uses a certificate that the server generates for peers.
         switch("peer-auto-tls", "false").at(&[PEERS, "auto-tls"]) => peer_auto_tls: bool;
@@ -236,22 +249,22 @@ table! {
         /// Years for which certificates of --auto-tls and --peer-auto-tls are valid.
         count("self-signed-cert-validity", "1") => self_signed_cert_validity: IfUsed<u32> = if_used(tls::years);
         /// File of revoked peer certificates.
-        text("peer-crl-file", "") => peer_crl_file: Option<PathBuf>;
+        path("peer-crl-file", "") => peer_crl_file: Option<PathBuf>;
         /// TLS 1.2 cipher suites to accept; all secure ones if empty.
-        text("cipher-suites", "") => cipher_suites: String;
+        list("cipher-suites", "").empty(Refused) => cipher_suites: String;
         /// Oldest TLS version to accept: TLS1.2 or TLS1.3.
-        text("tls-min-version", "TLS1.2") => tls_min_version: String;
+        text("tls-min-version", "TLS1.2").empty(Unset) => tls_min_version: String;
         /// Newest TLS version to accept: TLS1.2 or TLS1.3.
         text("tls-max-version", "") => tls_max_version: String;
-        /// Origins whose web pages may call the JSON gateway; * allows all.
-        text("cors", "*") => cors: Vec<String> = urls::origins;
+        /// Origins of the web pages that may call the JSON gateway; * allows all. Without it, every page is refused.
+        list("cors", "").empty(UnsetInFile) => cors: Vec<String> = urls::origins;
         /// Host names under which clients may call a port without TLS; * allows all.
-        text("host-whitelist", "*") => host_whitelist: Vec<String> = urls::hosts;
+        list("host-whitelist", "*").empty(UnsetInFile) => host_whitelist: Vec<String> = urls::hosts;
     }
 
     "Auth" {
         /// Kind of tokens: simple, or jwt,pub-key=FILE,priv-key=FILE,sign-method=METHOD,ttl=TIME.
-        text("auth-token", "simple") => auth_token: TokenOptions = TokenOptions::of;
+        text("auth-token", "simple").empty(Value) => auth_token: TokenOptions = TokenOptions::of;
         /// Cost of hashing a password, from 4 to 31; each step doubles it.
         count("bcrypt-cost", "10") => bcrypt_cost: u32 = authentication::cost;
         /// Seconds after which an unused simple token expires.
@@ -262,25 +275,25 @@ table! {
         /// Serves profiles of Go's runtime under /debug/pprof/.
         switch("enable-pprof", "false").moot("there is no Go runtime to profile");
         /// extensive adds histograms of each method's duration to the metrics; basic does not.
-        text("metrics", "basic") => metrics: String;
+        text("metrics", "basic").empty(Unset) => metrics: String;
         /// Additional URLs for /metrics and the health endpoints.
-        text("listen-metrics-urls", "") => listen_metrics_urls: Vec<Listen> = urls::listened;
+        list("listen-metrics-urls", "") => listen_metrics_urls: Vec<Listen> = urls::listened;
     }
 
     "Logging" {
         /// Library that writes the log.
         text("logger", "zap").missing("zap's format is the only one");
         /// Where the log goes: stderr (default), stdout and files, separated by commas, or systemd/journal alone.
-        text("log-outputs", "default") => log_outputs: Vec<LogOutput> = log::outputs;
+        list("log-outputs", "default") => log_outputs: Vec<LogOutput> = log::outputs;
         /// Minimum log level: debug, info, warn, error, panic or fatal.
-        text("log-level", "info") => log_level: Level = log::level;
+        text("log-level", "info").empty(Unset) => log_level: Level = log::level;
         /// Log format: json or console.
-        text("log-format", "json") => log_format: LogFormat = log::format;
+        text("log-format", "json").empty(Unset) => log_format: LogFormat = log::format;
         /// Rotates log files by size.
         switch("enable-log-rotation", "false") => enable_log_rotation: bool;
         /// Size at which a log file is rotated (maxsize, MB); how long (maxage, days) and how many rotated files are
         /// kept; whether their names have the local time, and whether they are compressed.
-        text("log-rotation-config-json", "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}")
+        text("log-rotation-config-json", "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}").empty(Value)
             => log_rotation_config_json: IfUsed<Rotation> = if_used(|it| log::rotation(it.text()));
         /// Duration above which a request is logged as slow.
         duration("warning-unary-request-duration", "300ms") => warning_unary_request_duration: Duration;
@@ -290,9 +303,9 @@ table! {
         /// Sends spans to an OpenTelemetry collector.
         switch("enable-distributed-tracing", "false") => enable_distributed_tracing: bool;
         /// Address of the collector.
-        text("distributed-tracing-address", "localhost:4317") => distributed_tracing_address: String;
+        text("distributed-tracing-address", "localhost:4317").empty(Value) => distributed_tracing_address: String;
         /// Service name in spans, equal on all members.
-        text("distributed-tracing-service-name", "etcd") => distributed_tracing_service_name: String;
+        text("distributed-tracing-service-name", "etcd").empty(Value) => distributed_tracing_service_name: String;
         /// Instance id in spans, different on each member.
         text("distributed-tracing-instance-id", "") => distributed_tracing_instance_id: String;
         /// Traces to sample per million.
@@ -333,16 +346,16 @@ table! {
     "Autopilot" {
         /// Turns the autopilot on: the peer URLs of all members, one URL with {n} for 0 to size-1, or srv+http://NAME
         /// or srv+https://NAME for the SRV records of a DNS name.
-        text("autopilot-peers", "") => autopilot_peers: Option<String> = autopilot::trimmed;
+        list("autopilot-peers", "").empty(Required) => autopilot_peers: Option<String> = autopilot::trimmed;
         /// Name of this deployment, the same on all its members and on no others; by default the first entry of
         /// --autopilot-peers.
-        text("autopilot-name", "") => autopilot_name: Option<String> = autopilot::trimmed;
+        text("autopilot-name", "").empty(Required) => autopilot_name: Option<String> = autopilot::trimmed;
         /// Number of members, at most 9. Required with {n} or a DNS name; with a list, how many of its first entries to
         /// use, or 0 for all.
         count("autopilot-size", "0") => autopilot_size: Option<usize> = autopilot::size;
         /// Enables authentication before any client is served. If the user root is missing, it gets the password in
         /// this file.
-        text("autopilot-root-password-file", "") => autopilot_root_password_file: String;
+        path("autopilot-root-password-file", "").empty(Required) => autopilot_root_password_file: Option<PathBuf>;
         /// Allows bootstrapping a single-member cluster. Remove it after the first start, or a lost volume starts an
         /// empty cluster.
         switch("autopilot-found-alone", "false") => autopilot_found_alone: bool;
@@ -350,27 +363,28 @@ table! {
         switch("autopilot-restore", "false") => autopilot_restore: bool;
         /// Snapshot or archive that members restore once, when all are empty: a path or URL, then options such as
         /// ?deployment=NAME&at=TIME.
-        text("autopilot-restore-from", "") => autopilot_restore_from: Option<RestoreSource> = RestoreSource::of;
+        text("autopilot-restore-from", "").empty(Required)
+            => autopilot_restore_from: Option<RestoreSource> = RestoreSource::of;
         /// Identity files (age) with which the autopilot decrypts an archive or a snapshot, separated by commas.
-        text("archive-identity", "") => archive_identity: Vec<PathBuf> = autopilot::identity_files;
+        list("archive-identity", "").empty(Required) => archive_identity: Vec<PathBuf> = autopilot::identity_files;
     }
 
     "Shadow" {
         /// Client URLs of a cluster's voters. This member joins them as a shadow, which compares its data with theirs
         /// and serves nobody. It takes a learner slot, by default the only one.
-        text("shadow-of", "") => shadow_of: Option<Vec<String>> = shadow::endpoints;
+        list("shadow-of", "").empty(Required) => shadow_of: Option<Vec<String>> = shadow::endpoints;
         /// Checks whether a shadow can join, and exits.
         switch("shadow-dry-run", "false") => shadow_dry_run: bool;
         /// File of CAs that sign the certificates at --shadow-of.
-        text("shadow-cacert", "") => shadow_cacert: Option<String>;
+        text("shadow-cacert", "").empty(Required) => shadow_cacert: Option<String>;
         /// Client certificate for --shadow-of.
-        text("shadow-cert", "") => shadow_cert: Option<String>;
+        text("shadow-cert", "").empty(Required) => shadow_cert: Option<String>;
         /// Key of --shadow-cert.
-        text("shadow-key", "") => shadow_key: Option<String>;
+        text("shadow-key", "").empty(Required) => shadow_key: Option<String>;
         /// User at --shadow-of, with the role root.
         text("shadow-user", "root") => shadow_user: String;
         /// File with the password of --shadow-user.
-        text("shadow-password-file", "") => shadow_password_file: Option<String>;
+        path("shadow-password-file", "").empty(Required) => shadow_password_file: Option<PathBuf>;
         /// How often a shadow asks the voters for figures and hashes. Ten intervals lie between two passes over all
         /// keys.
         duration("shadow-interval", "30s") => shadow_interval: Duration;
@@ -391,7 +405,7 @@ table! {
         /// Lets a member whose files are damaged or lost restore its state from the others.
         switch("self-repair", "false") => self_repair: bool;
         /// Peer URLs of members that --self-repair asks, besides those of --initial-cluster. One is enough.
-        text("self-repair-from", "") => self_repair_from: Vec<String> = urls::optional;
+        list("self-repair-from", "") => self_repair_from: Vec<String> = urls::optional;
         /// Version of etcd that must be able to start on the data directory: 3.5, 3.6, 3.7 or off. The directory
         /// remembers this rollback mode, and a migration from etcd turns it on.
         text("etcd-rollback", "") => etcd_rollback: Option<RollbackSetting> = config::rollback_mode;
@@ -406,19 +420,20 @@ table! {
         /// Compresses the archive once all members can read that.
         switch("archive-compression", "true") => archive_compression: bool;
         /// Public keys (age) to which the archive is encrypted, or files with such keys, separated by commas.
-        text("archive-recipients", "") => archive_recipients: IfUsed<Option<String>> = if_used(archive::recipients);
+        list("archive-recipients", "").empty(Required)
+            => archive_recipients: IfUsed<Option<String>> = if_used(archive::recipients);
         /// Calls to audit: none, writes (all that change something) or all.
         text("audit-log-level", "none") => audit_log_level: Option<AuditLevel> = log::audit_level;
         /// Where the audit log goes: stderr, stdout and files, separated by commas. Log rotation applies to its files,
         /// too.
-        text("audit-log-outputs", "stderr") => audit_log_outputs: Vec<LogOutput> = log::audit_outputs;
+        list("audit-log-outputs", "stderr") => audit_log_outputs: Vec<LogOutput> = log::audit_outputs;
         /// Memory for requests, responses and events in transit. Prefer --memory-limit-bytes, which gives them a
         /// quarter of its value, and do not set both.
         count("client-memory-bytes", "0") => client_memory_bytes: usize;
         /// Memory that the member sizes itself for; 0 follows the limit of its cgroup, or the machine.
         count("memory-limit-bytes", "0") => memory_limit_bytes: usize;
         /// Directory in which the flight recorder keeps this member's inputs.
-        text("recorder-dir", "") => recorder_dir: Option<PathBuf>;
+        path("recorder-dir", "") => recorder_dir: Option<PathBuf>;
         /// Maximum size of the recording; 0 is four times the state, and at least 1 GiB.
         count("recorder-size", "0") => recorder_size: u64;
         /// Runtime of the server: tokio, glommio (io_uring) or auto.
@@ -430,9 +445,14 @@ table! {
     // etcd has no flags for these.
     "Only in a file" {
         /// Common names, one of which a client's certificate must have.
-        text(CLIENT_NAMES, "").at(&[CLIENTS, "allowed-cn"]) => client_cert_allowed_cn: Vec<String>;
+        list(CLIENT_NAMES, "").empty(Refused).at(&[CLIENTS, "allowed-cn"]) => client_cert_allowed_cn: Vec<String>;
         /// Serves metrics to hosts that their certificate does not name.
         switch("client-transport-security.skip-client-san-verification", "false")
             .at(&[CLIENTS, "skip-client-san-verification"]) => skip_client_san_verification: bool;
+        /// Name that the certificate of each peer must have when this member connects to it.
+        text("PeerTLSInfo.ServerName", "").at(&["PeerTLSInfo", "ServerName"]) => peer_server_name: Option<String>;
+        /// Name that the certificate of the discovery service must have.
+        text("discovery-config.client.secure.server-name", "")
+            .at(&["discovery-config", "client", "secure", "server-name"]) => discovery_server_name: Option<String>;
     }
 }

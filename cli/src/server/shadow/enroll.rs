@@ -1,6 +1,7 @@
 //! Adds a shadow to its cluster, after checking that this does no harm.
 
 use super::voters::{RESPONSE_MAX, TIMEOUT, Voter, Voters};
+use crate::server::discovery::has_log;
 use keel_core::shadow::{PROMOTERS, check_voter};
 use keel_core::startup::same_urls;
 use keel_host::tls::go_error_text;
@@ -11,10 +12,10 @@ use keel_tools::exit::ExitError;
 use keel_tools::formats::human;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::urls::split_host_port;
+use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
-use std::{fs, io};
 use tonic::Status;
 
 /// What an operator has to know beforehand.
@@ -83,15 +84,10 @@ async fn promoter(voter: &Voter<'_>) -> Result<Option<&'static str>, Status> {
 fn check_wal_dir(dir: &Path) -> Result<(), String> {
     let whole = Path::new(".").join(dir);
     let nearest = whole.ancestors().find(|it| it.exists()).unwrap_or(dir);
-    let has_log = |file: fs::DirEntry| {
-        file.path().extension().is_some_and(|it| it == "wal" || it == "segment")
-    };
-    let why = match tempfile::tempfile_in(nearest) {
+    let why = match tempfile::tempfile_in(nearest).and_then(|_| has_log(dir)) {
         Err(error) => error.to_string(),
-        Ok(_) if fs::read_dir(dir).into_iter().flatten().flatten().any(has_log) => {
-            String::from("it has a member's log")
-        }
-        Ok(_) => return Ok(()),
+        Ok(true) => String::from("it has a member's log"),
+        Ok(false) => return Ok(()),
     };
     Err(format!(
         "--wal-dir: {}: {why}; give the shadow an empty directory that it can write",

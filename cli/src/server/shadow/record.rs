@@ -54,19 +54,25 @@ impl RecordFile {
         RecordFile { dir: data_dir.to_owned() }
     }
 
-    pub(super) fn exists(&self) -> bool {
-        self.dir.join(OPEN).exists()
+    pub(super) fn exists(&self) -> Result<bool, ExitError> {
+        self.has(OPEN)
     }
 
-    pub(super) fn is_closed(&self) -> bool {
-        self.dir.join(CLOSED).exists()
+    pub(super) fn is_closed(&self) -> Result<bool, ExitError> {
+        self.has(CLOSED)
+    }
+
+    /// A shadow that missed its record would serve as a member, so an error is not taken for a no.
+    fn has(&self, name: &str) -> Result<bool, ExitError> {
+        let unreadable = |error| format!("cannot read {}: {error}", self.dir.display()).into();
+        self.dir.join(name).try_exists().map_err(unreadable)
     }
 
     pub(super) fn read(&self) -> Result<Option<TrialRecord>, ExitError> {
         let read = || Ok(serde_json::from_slice(&fs::read(self.dir.join(OPEN))?)?);
         let advice = "remove the shadow from the cluster, and start it on an empty directory";
         let failed = |error| ExitError::new(format!("{}; {advice}", self.failure("read", &error)));
-        self.exists().then(read).transpose().map_err(failed)
+        self.exists()?.then(read).transpose().map_err(failed)
     }
 
     /// Replaces the record, as a whole and durably.

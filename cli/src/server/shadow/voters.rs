@@ -18,6 +18,7 @@ use pb::auth_client::AuthClient;
 use pb::cluster_client::ClusterClient;
 use pb::kv_client::KvClient;
 use pb::maintenance_client::MaintenanceClient;
+use secrecy::{ExposeSecret, SecretString};
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::Read;
@@ -37,7 +38,8 @@ pub(super) struct Voters {
     pub(super) addresses: Vec<Address>,
     /// What the shadow needs to reach them.
     pub(super) access: ClientAccess,
-    login: Option<pb::AuthenticateRequest>,
+    /// A user and its password.
+    login: Option<(String, SecretString)>,
     /// The metadata from the last login. All connections share it, since a login is a write to the log.
     credentials: RefCell<Option<MetadataMap>>,
 }
@@ -65,7 +67,8 @@ impl Voters {
 
     /// Warns if the password is not what its file seems to hold: the voters would only say that it is wrong.
     pub(super) fn warn_of_invisible_end(&self, logger: &Logger) {
-        if let Some(end) = self.login.as_ref().and_then(|login| invisible_end(&login.password)) {
+        let password = self.login.as_ref().map(|(_, password)| password.expose_secret());
+        if let Some(end) = password.and_then(invisible_end) {
             logger.warn(
                 "a space or an invisible character in --shadow-password-file is part of the \
                  password; if it is a mistake, remove it",
@@ -99,7 +102,10 @@ fn tls_flags(options: &Options) -> TlsFlags<'_> {
     }
 }
 
-fn login(options: &Options) -> Result<Option<pb::AuthenticateRequest>, ExitError> {
+/// The user at the voters, and the password in its file.
+pub(in crate::server) fn login(
+    options: &Options,
+) -> Result<Option<(String, SecretString)>, ExitError> {
     let Some(path) = &options.shadow_password_file else { return Ok(None) };
     let mut content = Vec::new();
     File::open(path)
@@ -107,8 +113,8 @@ fn login(options: &Options) -> Result<Option<pb::AuthenticateRequest>, ExitError
         .map_err(|error| format!("--shadow-password-file: {path:?}: {error}"))?;
     let text = decode(&content).exact();
     let text = text.map_err(|error| format!("--shadow-password-file: {path:?}: {error}"))?;
-    let password = text.trim_end_matches(['\r', '\n']).to_owned();
-    Ok(Some(pb::AuthenticateRequest { name: options.shadow_user.clone(), password }))
+    let password = text.trim_end_matches(['\r', '\n']);
+    Ok(Some((options.shadow_user.clone(), password.into())))
 }
 
 /// A connection to one voter, with every call that a shadow makes.
@@ -167,12 +173,15 @@ impl Voter<'_> {
 
     async fn credentials(&self) -> Result<MetadataMap, Status> {
         let known = self.voters.credentials.borrow().clone();
-        let (None, Some(login)) = (&known, &self.voters.login) else {
+        let (None, Some((name, password))) = (&known, &self.voters.login) else {
             return Ok(known.unwrap_or_default());
         };
         let mut auth = AuthClient::with_origin(self.grpc.clone(), self.origin.clone());
         let mut metadata = MetadataMap::new();
-        match in_time(auth.authenticate(login.clone())).await {
+        let password = password.expose_secret().into();
+        match in_time(auth.authenticate(pb::AuthenticateRequest { name: name.clone(), password }))
+            .await
+        {
             Ok(response) => {
                 let token =
                     response.token.parse().map_err(|_| Status::internal("invalid token"))?;

@@ -5,9 +5,8 @@ use keel_host::tls::{
     AllowedNames, CertificateSource, CertifiedPair, ClientRequirements, ClientTls, Connector,
     ServerTls, Suites, Trust,
 };
-use keel_server::config::Listen;
 use keel_tools::exit::ExitError;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Who connects to a port.
@@ -34,18 +33,14 @@ pub(super) struct TlsFiles {
     pub(super) own_years: Option<u32>,
     /// Whether a self-signed certificate was asked for, and files were named, too.
     pub(super) ignores_auto: bool,
-    /// Errors about a certificate without its key, or the other way round, where neither is needed.
-    pub(super) unpaired: Vec<String>,
 }
 
 /// The flags for one kind of port.
 pub(super) struct PortFlags<'a> {
     kind: PortKind,
-    /// Whether anything uses the certificates.
-    is_needed: bool,
     auto: bool,
-    pair: [&'a str; 2],
-    shown: [&'a str; 2],
+    pair: [&'a Option<PathBuf>; 2],
+    shown: [&'a Option<PathBuf>; 2],
     authorities: Option<PathBuf>,
     revoked: Option<PathBuf>,
     demanding: bool,
@@ -55,14 +50,8 @@ pub(super) struct PortFlags<'a> {
 
 impl PortFlags<'_> {
     pub(super) fn of_clients(options: &Options) -> PortFlags<'_> {
-        let ports = [
-            &options.listen_client_urls,
-            &options.listen_client_http_urls,
-            &options.listen_metrics_urls,
-        ];
         PortFlags {
             kind: PortKind::Client,
-            is_needed: ports.into_iter().flatten().any(Listen::is_secure),
             auto: options.auto_tls,
             pair: [&options.cert_file, &options.key_file],
             shown: [&options.client_cert_file, &options.client_key_file],
@@ -77,7 +66,6 @@ impl PortFlags<'_> {
     pub(super) fn of_peers(options: &Options) -> PortFlags<'_> {
         PortFlags {
             kind: PortKind::Peer,
-            is_needed: true,
             auto: options.peer_auto_tls,
             pair: [&options.peer_cert_file, &options.peer_key_file],
             shown: [&options.peer_client_cert_file, &options.peer_client_key_file],
@@ -92,32 +80,15 @@ impl PortFlags<'_> {
 
 impl TlsFiles {
     pub(super) fn of(flags: PortFlags<'_>, options: &Options) -> Result<TlsFiles, ExitError> {
-        let mut unpaired = Vec::new();
-        let mut pair = |[cert, key]: [&str; 2], why: &str| match (cert, key) {
-            ("", "") => Ok(None),
-            ("", _) | (_, "") => {
-                let why = format!("{why}key: {key}, cert: {cert}]");
-                if flags.is_needed {
-                    return Err(why);
-                }
-                unpaired.push(why);
-                Ok(None)
-            }
-            _ => Ok(Some(CertifiedPair { cert: cert.into(), key: key.into() })),
-        };
         let given = pair(flags.pair, "KeyFile and CertFile must both be present[")?;
         let shown = pair(
             flags.shown,
             "ClientKeyFile and ClientCertFile must both be present or both absent: ",
         )?;
         if given.is_none() && flags.auto {
-            return TlsFiles::self_signed(flags.kind, options, unpaired);
+            return TlsFiles::self_signed(flags.kind, options);
         }
-        let allowed = match allowed(flags.common_names, flags.hosts) {
-            // As in etcd, rules that no port uses may contradict each other.
-            Err(_) if !flags.is_needed || given.is_none() => AllowedNames::Everybody,
-            allowed => allowed?,
-        };
+        let allowed = allowed(flags.common_names, flags.hosts)?;
         Ok(TlsFiles {
             kind: flags.kind,
             shown: shown.or_else(|| given.clone()),
@@ -128,16 +99,11 @@ impl TlsFiles {
             allowed,
             own_years: None,
             ignores_auto: flags.auto,
-            unpaired,
         })
     }
 
-    /// As in etcd, the other flags do not count then: no CA signs such certificates.
-    fn self_signed(
-        kind: PortKind,
-        options: &Options,
-        unpaired: Vec<String>,
-    ) -> Result<TlsFiles, ExitError> {
+    /// No CA signs such certificates, so the other flags cannot act.
+    fn self_signed(kind: PortKind, options: &Options) -> Result<TlsFiles, ExitError> {
         let dir = options.data_dir().join("fixtures").join(match kind {
             PortKind::Client => "client",
             PortKind::Peer => "peer",
@@ -152,8 +118,13 @@ impl TlsFiles {
             allowed: AllowedNames::Everybody,
             own_years: Some(options.self_signed_cert_validity.clone()?),
             ignores_auto: false,
-            unpaired,
         })
+    }
+
+    /// All files.
+    pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
+        let pairs = self.pair.iter().chain(&self.shown).flat_map(|pair| [&pair.cert, &pair.key]);
+        pairs.chain(&self.authorities).chain(&self.revoked).map(PathBuf::as_path)
     }
 
     /// Whether clients are asked for certificates: a CA file is enough for that, as in etcd.
@@ -210,6 +181,18 @@ impl TlsFiles {
 pub(super) struct CertificateRules {
     pub(super) from_its_host: bool,
     pub(super) names_users: bool,
+}
+
+/// A certificate with its key, or neither. `why` begins etcd's message for half a pair.
+fn pair(files: [&Option<PathBuf>; 2], why: &str) -> Result<Option<CertifiedPair>, String> {
+    match files.map(Option::clone) {
+        [None, None] => Ok(None),
+        [Some(cert), Some(key)] => Ok(Some(CertifiedPair { cert, key })),
+        half => {
+            let [cert, key] = half.map(Option::unwrap_or_default);
+            Err(format!("{why}key: {}, cert: {}]", key.display(), cert.display()))
+        }
+    }
 }
 
 fn allowed(common_names: &[String], hosts: &[String]) -> Result<AllowedNames, ExitError> {

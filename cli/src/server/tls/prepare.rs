@@ -2,7 +2,7 @@
 
 use super::PortsTls;
 use super::files::{PortKind, TlsFiles};
-use crate::server::flags::{CLIENT_NAMES, Options};
+use crate::server::flags::Options;
 use keel_host::tls::{SelfSigned, key_advice};
 use keel_server::Config;
 use keel_server::config::{Listen, StartupLine};
@@ -24,13 +24,7 @@ impl PortsTls {
         for (files, listened) in [(peers, &config.listen_peer), (clients, &listened)] {
             remarks.extend(own(files, listened)?);
             remarks.extend(unused(files, listened));
-            remarks.extend(idle(options, files));
             remarks.extend(advice(files));
-            remarks.extend(files.unpaired.iter().map(|why| StartupLine {
-                warns: true,
-                text: "ignoring an incomplete pair of certificate and key, since no port uses TLS",
-                fields: vec![("error", why.as_str().into())],
-            }));
             remarks.extend(files.pair.is_some().then(|| starting(options, files)));
         }
         remarks.extend(suites.left_out.iter().map(|suite| StartupLine {
@@ -38,7 +32,31 @@ impl PortsTls {
             text: "ignoring an insecure cipher suite",
             fields: vec![("cipher-suite", suite.as_str().into())],
         }));
-        Ok(read_once(config, clients, peers)?)
+        Ok(self.read_once(config)?)
+    }
+
+    /// Reads the files that will be needed, so that errors appear before the first handshake, and
+    /// that there are contents to keep if a file is half replaced at that moment.
+    pub(in crate::server) fn read_once(&self, config: &Config) -> io::Result<()> {
+        let PortsTls { clients, peers, .. } = self;
+        if config.listeners().any(|(_, listen)| listen.is_secure()) {
+            for server in config.tls.clients.iter().chain(&config.tls.metrics) {
+                server.config(None)?;
+            }
+        }
+        // These connections may never be needed, and each reports its own error.
+        for (client, files) in [(&config.tls.to_clients, clients), (&config.tls.to_peers, peers)] {
+            if let Some(client) = client.as_ref().filter(|_| files.shown.is_some()) {
+                client.check().ok();
+            }
+        }
+        if let Some(server) = &config.tls.peers {
+            server.config(None)?;
+        }
+        match &config.tls.to_peers {
+            Some(client) if peers.authorities.is_some() => client.check(),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -80,39 +98,6 @@ fn own(files: &TlsFiles, listened: &[Listen]) -> Result<Vec<StartupLine>, ExitEr
     Ok(remarks)
 }
 
-/// Warnings about flags for client certificates if clients are not asked for any. etcd ignores such
-/// flags silently.
-fn idle(options: &Options, files: &TlsFiles) -> Vec<StartupLine> {
-    let flags: &[&str] = match (files.kind, files.own_years) {
-        (PortKind::Client, None) => {
-            &[flag!("client-crl-file"), flag!("client-cert-allowed-hostname"), CLIENT_NAMES]
-        }
-        // The allowed names also apply to the servers that this member connects to.
-        (PortKind::Peer, None) => &[flag!("peer-crl-file")],
-        (PortKind::Client, Some(_)) => &[
-            flag!("client-crl-file"),
-            flag!("trusted-ca-file"),
-            flag!("client-cert-auth"),
-            flag!("client-cert-allowed-hostname"),
-            CLIENT_NAMES,
-        ],
-        (PortKind::Peer, Some(_)) => &[
-            flag!("peer-crl-file"),
-            flag!("peer-trusted-ca-file"),
-            flag!("peer-client-cert-auth"),
-            flag!("peer-cert-allowed-hostname"),
-            flag!("peer-cert-allowed-cn"),
-        ],
-    };
-    let remark = |flag: &str| StartupLine {
-        warns: true,
-        text: "clients are not asked for certificates; ignoring a flag about them",
-        fields: vec![("flag", flag.into())],
-    };
-    let is_idle = |flag: &&str| options.written.is_changed(flag) && !files.asks();
-    flags.iter().copied().filter(is_idle).map(remark).collect()
-}
-
 /// Advice about the keys of this member's certificates.
 fn advice(files: &TlsFiles) -> Vec<StartupLine> {
     let shown = files.shown.as_ref().filter(|shown| files.pair.as_ref() != Some(*shown));
@@ -149,27 +134,4 @@ fn unused(files: &TlsFiles, listened: &[Listen]) -> Vec<StartupLine> {
         }
     }
     remarks
-}
-
-/// Reads the files that will be needed, so that errors appear before the first handshake, and
-/// that there are contents to keep if a file is half replaced at that moment.
-fn read_once(config: &Config, clients: &TlsFiles, peers: &TlsFiles) -> io::Result<()> {
-    if config.listeners().any(|(_, listen)| listen.is_secure()) {
-        for server in config.tls.clients.iter().chain(&config.tls.metrics) {
-            server.config(None)?;
-        }
-    }
-    // These connections may never be needed, and each reports its own error.
-    for (client, files) in [(&config.tls.to_clients, clients), (&config.tls.to_peers, peers)] {
-        if let Some(client) = client.as_ref().filter(|_| files.shown.is_some()) {
-            client.check().ok();
-        }
-    }
-    if let Some(server) = &config.tls.peers {
-        server.config(None)?;
-    }
-    match &config.tls.to_peers {
-        Some(client) if peers.authorities.is_some() => client.check(),
-        _ => Ok(()),
-    }
 }

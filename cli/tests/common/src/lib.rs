@@ -4,7 +4,7 @@
 //!   server, cluster, autopilot, proxy  servers under test
 //!   tool, terminal, shells             any other program
 //!   calls, http, open_calls            requests
-//!   wait, files                        polling and file operations
+//!   wait, files, yaml                  polling, and reading and writing files
 //!   releases, builds                   etcd's own programs, and other builds of keel's
 //!   history, kill, large_state         workloads with their checks
 //!   certificates, openssl, disks,      what surrounds them
@@ -49,6 +49,7 @@ pub mod tool;
 pub mod transcripts;
 pub mod wait;
 mod wire;
+pub mod yaml;
 
 pub use keel_runtime_testing::disk_suite;
 

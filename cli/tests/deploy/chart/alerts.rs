@@ -9,6 +9,7 @@ use keel_testing::files::{self, temp_dir};
 use keel_testing::helm::Helm;
 use keel_testing::prometheus::{Prometheus, promtool};
 use keel_testing::tool::Tool;
+use keel_testing::yaml::parse;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -20,7 +21,7 @@ const JOB: &str = "shop-etcd-headless";
 
 fn rules(helm: &Helm) -> Vec<Value> {
     let rules = object(helm, VALUES, "PrometheusRule")["spec"]["groups"][0]["rules"].clone();
-    serde_yaml_ng::from_value(rules).expect("a list")
+    serde_json::from_value(rules).expect("a list")
 }
 
 fn write(dir: &Path, name: &str, content: &Value) {
@@ -62,7 +63,7 @@ fn each_rule_passes_its_unit_tests() {
     for name in rules.iter().map(|rule| rule["alert"].as_str().expect("a name")) {
         assert!(table.contains(name), "no case fires {name}");
     }
-    let cases: Value = serde_yaml_ng::from_str(&table).expect("the text is YAML");
+    let cases = parse(&table);
     let cases = cases.as_object().expect("cases by name");
     let tests: Vec<_> = cases.iter().map(|(name, case)| unit_test(name, case)).collect();
     write_rules(dir.path(), &rules);

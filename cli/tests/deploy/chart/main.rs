@@ -4,8 +4,9 @@
 mod alerts;
 
 use keel_testing::helm::Helm;
+use keel_testing::yaml::parse;
 use keel_testing::{assert_contains, files};
-use serde_yaml_ng::{Mapping, Value};
+use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -22,7 +23,6 @@ fn render(helm: &Helm, values: &str, flags: &[&str]) -> Result<String, String> {
 /// The object of a kind among those that the values lead to.
 fn object(helm: &Helm, values: &str, kind: &str) -> Value {
     let objects = render(helm, values, &[]).expect("helm renders the chart");
-    let parse = |text| serde_yaml_ng::from_str::<Value>(text).expect("the text is YAML");
     objects.split("\n---\n").map(parse).find(|it| it["kind"] == kind).expect("there is one")
 }
 
@@ -72,7 +72,6 @@ fn an_entry_that_repeats_another_replaces_it() {
         - {name: LIST, value: '$(LIST),b'}
         - {name: HOST, value: '{{ .Release.Name }}'}
         - {name: MY_POD_NAME, value: mine}";
-    let parse = |text| serde_yaml_ng::from_str::<Value>(text).expect("the text is YAML");
     let pod = |kind| object(&helm, values, kind)["spec"]["template"]["spec"].clone();
     let (member, preflight) = (pod("StatefulSet"), pod("Job"));
     let consent = "{configMapKeyRef: {name: shop-etcd-consent, key: found-alone, optional: true}}";
@@ -105,19 +104,17 @@ fn an_entry_that_repeats_another_replaces_it() {
 #[test]
 fn each_unsupported_value_is_named_with_its_reason() {
     let helm = Helm::find();
-    let table = files::read_to_string(chart().join("unsupported.yaml"));
-    let table: Value = serde_yaml_ng::from_str(&table).expect("the text is YAML");
+    let table = parse(&files::read_to_string(chart().join("unsupported.yaml")));
     for kind in ["refused", "ignored"] {
-        let reasons: &Mapping = table[kind].as_mapping().expect("reasons by value");
-        let text = |value: &Value| value.as_str().expect("text").to_owned();
-        let set: Vec<_> = reasons.keys().map(|path| format!("{}=true", text(path))).collect();
+        let reasons = table[kind].as_object().expect("reasons by value");
+        let set: Vec<_> = reasons.keys().map(|path| format!("{path}=true")).collect();
         // Only an install prints the notes.
         let args = ["install", "shop", "--dry-run=client", "--set", &set.join(",")];
         let printed = helm.run(&chart(), &args, "");
         assert_eq!(printed.is_err(), kind == "refused", "{printed:?}");
         let (Ok(printed) | Err(printed)) = printed;
         for (path, reason) in reasons {
-            let line = format!("{}: {}", text(path), text(reason));
+            let line = format!("{path}: {}", reason.as_str().expect("text"));
             assert!(printed.contains(&line), "no {line} in\n{printed}");
         }
     }
@@ -129,11 +126,10 @@ fn an_upgrade_takes_the_consent_away_and_restarts_no_lone_member() {
     let pods = |values, flag| {
         let flags = ["--show-only=templates/statefulset.yaml", flag];
         let set = render(&helm, values, &flags).expect("helm renders the chart");
-        serde_yaml_ng::from_str::<Value>(&set).expect("the text is YAML")["spec"]["template"]
-            .clone()
+        parse(&set)["spec"]["template"].clone()
     };
     let installed = pods("replicaCount: 1", "--is-upgrade=false");
-    assert!(installed.is_mapping());
+    assert!(installed.is_object());
     assert_eq!(pods("replicaCount: 1", "--is-upgrade"), installed);
     // The first step of shrinking, which the second one must not change.
     assert_eq!(pods("{replicaCount: 3, shrinkTo: 1}", "--is-upgrade"), installed);
@@ -167,7 +163,7 @@ fn the_notes_warn_of_an_open_peer_port_also_with_a_password() {
 fn the_preflight_needs_no_secret_and_names_a_bad_value() {
     let helm = Helm::find();
     let text = |value: &Value| value.as_str().expect("text").replace("$(MY_POD_NAME)", "etcd-0");
-    let list = |value: &Value| value.as_sequence().expect("a list").clone();
+    let list = |value: &Value| value.as_array().expect("a list").clone();
     let long_beat = "{name: ETCD_HEARTBEAT_INTERVAL, value: '500'}";
     let hidden_timeout =
         "{name: ETCD_ELECTION_TIMEOUT, valueFrom: {secretKeyRef: {name: a, key: b}}}";

@@ -4,6 +4,7 @@ use keel_testing::cannot_run;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::prometheus::promtool;
 use keel_testing::tool::ToolOutput;
+use keel_testing::yaml;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -66,7 +67,7 @@ fn each_link_to_a_section_finds_its_heading() {
 /// Without an address, Docker publishes a port on all interfaces.
 #[test]
 fn containers_publish_their_ports_only_on_loopback() {
-    let compose: Value = serde_yaml_ng::from_str(&read("compose.yaml")).expect("the text is YAML");
+    let compose = yaml::parse(&read("compose.yaml"));
     let services = compose["services"].as_object().expect("services by name").values();
     let ports = services.filter_map(|service| service["ports"].as_array()).flatten();
     let mut published: Vec<_> = ports.map(|port| port.as_str().expect("text").to_owned()).collect();
@@ -84,8 +85,8 @@ fn containers_publish_their_ports_only_on_loopback() {
 
 #[test]
 fn each_alert_links_to_a_runbook_that_names_it() {
-    let rules: Vec<Value> =
-        serde_yaml_ng::from_str(&read("deploy/keel/alerts.yaml")).expect("a list of rules");
+    let rules: Vec<Value> = serde_json::from_value(yaml::parse(&read("deploy/keel/alerts.yaml")))
+        .expect("a list of rules");
     assert!(!rules.is_empty());
     for rule in rules {
         let name = rule["alert"].as_str().expect("a name");

@@ -4,7 +4,7 @@ use crate::{on_each_runtime, waiting};
 use keel_testing::calls::{ask, put};
 use keel_testing::certificates::Authority;
 use keel_testing::files::temp_dir;
-use keel_testing::server::{Server, alone};
+use keel_testing::server::{Server, alone, free_addr};
 use keel_testing::{block_on, ours, strs};
 use keel_wire::messages::pb::etcdserverpb as pb;
 
@@ -69,13 +69,21 @@ fn a_member_with_authentication_warns_if_users_can_pass_for_peers() {
         for words in ["user add root:pw", "user grant-role root root", "auth enable"] {
             server.ctl().run(words).exits_with(0);
         }
-        let shared = format!("--trusted-ca-file={}", authority.file());
-        for (flag, warns) in [(shared.as_str(), true), ("--peer-cert-allowed-cn=member", false)] {
-            server.launch.add_flags(&[flag]);
+        let [cert, key] = authority.sign("server", 2);
+        let shared = [
+            format!("--listen-metrics-urls=https://{}", free_addr()),
+            format!("--cert-file={cert}"),
+            format!("--key-file={key}"),
+            format!("--trusted-ca-file={}", authority.file()),
+        ];
+        for (flags, warns) in
+            [(strs(&shared), true), (vec!["--peer-cert-allowed-cn=member"], false)]
+        {
+            server.launch.add_flags(&flags);
             server.restart().await;
             // Only then is its log complete.
             server.stop();
-            assert_eq!(server.log().contains("reaches the peer port"), warns, "{flag}");
+            assert_eq!(server.log().contains("reaches the peer port"), warns, "{flags:?}");
         }
     });
 }

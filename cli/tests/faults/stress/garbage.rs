@@ -86,7 +86,7 @@ fn a_changed_configuration_file_is_followed_or_refused_in_one_line() {
     let mut followed = 0;
     for _ in 0..FILES {
         files::write(&path, changed(whole.as_bytes(), &mut random));
-        let read = Settings::read([argument.clone()], []);
+        let read = Settings::read([&argument], []);
         match read.and_then(|wanted| match wanted {
             Invocation::Serve(settings) => config(&settings),
             other => panic!("a file asks for {other:?}"),

@@ -4,7 +4,7 @@ use crate::choices::Values::{Lists, Switch, Texts};
 use crate::choices::{Setting, Values, setting};
 use crate::input::Input;
 use crate::started::Started;
-use crate::{Outcome, Verdict, judge_all, only_etcd_refuses, only_keel_refuses};
+use crate::{Outcome, Verdict, empty, judge_all, judge_each, only_etcd_refuses, only_keel_refuses};
 use keel_sim::random::Random;
 use keel_testing::certificates::Authority;
 use keel_testing::files::{copy_dir, temp_dir};
@@ -75,6 +75,18 @@ fn the_same_callers_get_in_as_with_etcd() {
     let dir = temp_dir();
     let callers = Callers::new(dir.path());
     judge_all(0..30, draw, |input| judge(input, &callers, dir.path()));
+}
+
+#[test]
+fn with_an_empty_setting_nobody_gets_in_whom_etcd_refuses() {
+    let dir = temp_dir();
+    let callers = Callers::new(dir.path());
+    let inputs = [CLIENTS, PEERS].into_iter().flat_map(|[port, rules]| {
+        // The URLs stay, since the callers know them.
+        let emptied = port.iter().chain(rules).filter(|setting| !setting.key.ends_with("-urls"));
+        emptied.flat_map(move |setting| empty::inputs(setting, port))
+    });
+    judge_each(inputs, |input| judge(input, &callers, dir.path()));
 }
 
 fn draw(seed: u64) -> Input {

@@ -39,9 +39,7 @@ impl Setting {
 
     /// A value as it stands on a command line or in a variable.
     pub(crate) fn word(&self, random: &mut Random) -> String {
-        // With an empty text, etcd takes these for a list of one empty name, and lets nobody in.
-        let is_closed_if_empty = self.flag.contains("-allowed-") || self.flag == "host-whitelist";
-        if random.happens(20) && !is_closed_if_empty {
+        if random.happens(20) {
             return String::new();
         }
         let word = match self.values {

@@ -62,6 +62,7 @@ const CLIENT_URLS: Values = Texts(&[
     "http://127.0.0.1:3379, Http://127.0.0.1:03378",
     "http://127.0.0.1:3379,http://127.0.0.1:3379",
     "http://127.0.0.1:3379/",
+    "http://127.0.0.1:3379#note",
     "127.0.0.1:3379",
 ]);
 
@@ -168,7 +169,7 @@ fn draw(seed: u64, form: &str, write: fn(&mut Random, &[Setting]) -> Input) -> I
     write(&mut random, &settings)
 }
 
-fn judge(input: &Input) -> Verdict {
+pub(crate) fn judge(input: &Input) -> Verdict {
     let dir = temp_dir();
     let mut etcd = Started::new(&releases::newest().etcd, input, dir.path());
     let wrong = match (read(input, dir.path()), etcd.line("starting an etcd server")) {
@@ -238,7 +239,8 @@ fn in_force(settings: &Settings, config: &Config) -> Vec<(&'static str, Value)> 
         ("listen-peer-urls", urls(&config.listen_peer)),
         ("listen-client-urls", urls(&config.listen_client)),
         ("listen-metrics-urls", urls(&config.listen_metrics)),
-        ("cors", json!(limits.access.origins)),
+        // Unless the flag is given, etcd lets every web page in, and keel none.
+        ("cors", if settings.is_set("cors") { json!(limits.access.origins) } else { json!(["*"]) }),
         ("host-whitelist", json!(limits.access.hosts)),
         ("initial-cluster", Value::from_iter(members)),
         ("initial-cluster-state", json!(settings.text("initial-cluster-state"))),
@@ -278,13 +280,13 @@ fn meaning(name: &str, logged: &Value) -> Value {
     match name {
         // Each member replaces its name in that list with its own.
         "initial-cluster" => text.split(',').map(|member| unescaped(member.trim())).collect(),
-        // After `ListenPeerUrls: null`, etcd crashes if the machine has a default route.
-        "listen-peer-urls" if *logged == json!([]) => json!(["http://localhost:2380"]),
         _ if name.ends_with("-urls") || name == "cors" => {
             let urls = logged.as_array().into_iter().flatten().filter_map(Value::as_str);
             // Without a scheme, which only a URL in parts can lack, etcd serves plain HTTP.
             let whole =
                 |url: &str| if url.starts_with("//") { format!("http:{url}") } else { url.into() };
+            // A fragment means nothing to a server.
+            let urls = urls.map(|url| url.split_once('#').map_or(url, |(url, _)| url));
             urls.map(|url| unescaped(&whole(url))).collect()
         }
         "feature-gates" => {

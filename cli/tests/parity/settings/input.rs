@@ -5,6 +5,7 @@ use crate::yaml;
 use keel_sim::random::Random;
 use keel_testing::files;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::fmt;
 use std::path::Path;
 
@@ -59,6 +60,17 @@ impl Input {
         input
     }
 
+    /// Exactly these arguments and variables.
+    pub(crate) fn of_line(args: Vec<String>, variables: BTreeMap<String, String>) -> Input {
+        Input { args, variables, ..Input::default() }
+    }
+
+    /// A configuration file with exactly this text.
+    pub(crate) fn of_file(text: String) -> Input {
+        let file = yaml::File { text, encoding: yaml::Encoding::Utf8, unknown: Vec::new() };
+        Input { args: vec![format!("--config-file={FILE}")], file: Some(file), ..Input::default() }
+    }
+
     /// Sets something once or twice, in any place.
     fn add(&mut self, random: &mut Random, setting: &Setting) {
         if setting.flag.is_empty() || !self.flags.insert(setting.flag) {
@@ -104,18 +116,13 @@ impl Input {
     }
 
     /// Writes the file into a directory, and returns the arguments and the variables.
-    pub(crate) fn in_dir(&self, dir: &Path) -> (Vec<String>, Vec<(String, String)>) {
+    pub(crate) fn in_dir(&self, dir: &Path) -> (Vec<String>, Vec<(OsString, OsString)>) {
         let path = dir.join("etcd.yaml");
         self.file.iter().for_each(|file| files::write(&path, file.bytes()));
         let placed = |text: &String| text.replace(FILE, &path.display().to_string());
-        let variables = self.variables.iter().map(|(name, value)| (name.clone(), placed(value)));
+        let variables =
+            self.variables.iter().map(|(name, value)| (name.into(), placed(value).into()));
         (self.args.iter().map(placed).collect(), variables.collect())
-    }
-
-    /// Whether a flag or a key has an empty text.
-    pub(crate) fn has_empty_text(&self) -> bool {
-        let is_empty = |arg: &String| arg.is_empty() || arg.ends_with('=');
-        self.args.iter().any(is_empty) || self.file.iter().any(|file| file.text.contains("''"))
     }
 
     /// Keys of the file that are none of etcd's.

@@ -2,12 +2,14 @@
 //!
 //! ```text
 //!   choices ─► input (line, variables, yaml) ─► etcd and keel ─► in_force, admitted
+//!   empty   ─┘
 //! ```
 //!
 //! `KEEL_SEEDS=0..1000` sets the seeds. `recorded` has examples of what no seed draws.
 
 mod admitted;
 mod choices;
+mod empty;
 mod in_force;
 mod input;
 mod recorded;
@@ -21,29 +23,46 @@ use std::ops::Range;
 
 /// All that etcd takes and keel refuses, by a part of keel's message. `docs/reference/configuration.md` has this list,
 /// and the end of `recorded.txt` has examples.
-const REFUSED: [&str; 9] = [
+const REFUSED: &[&str] = &[
+    // A protecting setting that would not hold.
+    " is empty: ",
+    " would be ignored",
+    " cannot act",
+    "the list has only empty items",
+    "must both be present",
+    "mutually exclusive",
+    "has another value: keep only one",
+    "the cost of a password",
+    "only jwt has options",
     // A revocation list that is missing. etcd then refuses every certificate.
     "revoked.crl",
     // URLs that cannot be used: without a port, with one that does not exist, or with a query.
     "URL address does not have the form",
     "URL must not contain a path",
+    // etcd starts without the port, or crashes if the machine has a default route.
+    "it names no URL",
+    // etcd crashes soon after its start.
+    "it must not be negative",
     // Flags of etcd 0.4, which etcd ignores without a word.
     "flag provided but not defined: -peer-election-timeout",
     // Invalid values under keys that only keel reads.
     "experimental-",
     "unknown --wal-commit",
-    // What is YAML only to Go's parser: `{key:}`, `"\'"`, and numbers of more than 64 bits.
-    "found unexpected ':'",
+    // What is YAML only to Go's parser: the escape `\'`, a tab that indents a line within brackets, and its line ends.
     "found unknown escape character",
-    "as u128",
+    "tabs disallowed within this context",
+    "Unicode's line ends",
 ];
 
-/// All that keel may take though etcd refuses it, by a part of etcd's message.
-const TOLERATED: [&str; 8] = [
-    // An empty section of `discovery-config`.
+/// All that keel may take though etcd refuses it, by a part of etcd's message. Each has one possible meaning.
+const TOLERATED: &[&str] = &[
+    // A section without keys.
     "nil pointer dereference",
+    "invalid peer-transport-security",
     // In a file: a value of another type, such as a number in quotes, or a duration with its unit.
     "cannot unmarshal",
+    // An empty mode of compaction without a retention, as etcd 3.5 takes it.
+    "undefined auto-compaction-mode",
     // A slash after a URL.
     "URL must not contain a path",
     // YAML that is only valid by version 1.2, or not by its tags.
@@ -52,9 +71,9 @@ const TOLERATED: [&str; 8] = [
     "couldn't find local name",
     // Peer URLs without that list, for a member without a name.
     "--initial-cluster has default=",
-    // A name under the usual key and another under the field's name, of which keel warns.
-    "AllowedCN and",
-    "AllowedHostname and",
+    // The same name under the usual key and under the field's name.
+    "AllowedCN and AllowedCNs",
+    "AllowedHostname and AllowedHostnames",
 ];
 
 /// How the servers have taken an input, if there is nothing wrong with that.
@@ -70,7 +89,7 @@ enum Outcome {
 type Verdict = Result<Outcome, String>;
 
 fn only_keel_refuses(why: &str) -> Verdict {
-    let listed = REFUSED.into_iter().find(|part| why.contains(part));
+    let listed = REFUSED.iter().copied().find(|part| why.contains(part));
     listed.map(Outcome::OnlyKeelRefuses).ok_or_else(|| format!("only keel refuses it: {why}"))
 }
 
@@ -78,29 +97,32 @@ fn only_etcd_refuses(input: &Input, why: &str) -> Verdict {
     if input.has_overruled && why.starts_with("invalid ") {
         return Ok(Outcome::OnlyEtcdRefuses("a value that does not count"));
     }
-    let listed = TOLERATED.into_iter().find(|part| why.contains(part));
-    let listed = listed.or(input.has_empty_text().then_some("an empty text"));
+    let listed = TOLERATED.iter().copied().find(|part| why.contains(part));
     listed.map(Outcome::OnlyEtcdRefuses).ok_or_else(|| format!("only etcd refuses it: {why}"))
 }
 
-/// Judges an input for each seed. The servers have a network of their own, since any input may leave them at the
-/// default ports.
+/// Judges an input for each seed.
 fn judge_all(seeds: Range<u64>, draw: impl Fn(u64) -> Input, judge: impl Fn(&Input) -> Verdict) {
-    let seeds = keel_testing::seeds(seeds);
+    let inputs = keel_testing::seeds(seeds).map(|seed| (format!("seed {seed}"), draw(seed)));
+    judge_each(inputs, judge);
+}
+
+/// Judges inputs that have a name each. The servers have a network of their own, since any input may leave them at the
+/// default ports.
+fn judge_each(inputs: impl Iterator<Item = (String, Input)>, judge: impl Fn(&Input) -> Verdict) {
     let _net = Net::enter(0, 0);
     let (mut outcomes, mut failed) = (BTreeMap::<Outcome, u64>::new(), Vec::new());
-    for seed in seeds.clone() {
-        let input = draw(seed);
+    for (name, input) in inputs {
         match judge(&input) {
             Ok(outcome) => *outcomes.entry(outcome).or_default() += 1,
             Err(why) => {
-                println!("seed {seed}: {why}\n{input}");
-                failed.push(seed);
+                println!("{name}: {why}\n{input}");
+                failed.push(name);
             }
         }
     }
     println!("{outcomes:#?}");
-    assert!(failed.is_empty(), "these seeds failed: {failed:?}");
+    assert!(failed.is_empty(), "these inputs failed: {failed:?}");
     let compared = outcomes.get(&Outcome::SameEffect).copied().unwrap_or_default();
-    assert!(compared >= (seeds.end - seeds.start) / 3, "too few inputs start both servers");
+    assert!(compared >= outcomes.values().sum::<u64>() / 3, "too few inputs start both servers");
 }

@@ -7,6 +7,7 @@ use keel_testing::cannot_run;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::openssl::openssl;
 use keel_tools::exit::ExitError;
+use std::ffi::OsString;
 use std::path::Path;
 
 /// What the table has for a setting with which a server starts, and for one with which it does not.
@@ -82,7 +83,7 @@ fn ours(setting: &str, dir: &Path) -> Result<(), ExitError> {
 }
 
 /// The arguments and variables in a line.
-fn words(line: &str) -> (Vec<String>, Vec<(String, String)>) {
+fn words(line: &str) -> (Vec<String>, Vec<(OsString, OsString)>) {
     let mut all: Vec<String> = Vec::new();
     for word in line.split(' ') {
         let name = word.split_once('=').map_or("", |(name, _)| name);
@@ -104,7 +105,7 @@ fn words(line: &str) -> (Vec<String>, Vec<(String, String)>) {
     };
     let variable = |word: String| {
         let (name, value) = word.split_once('=').expect("a variable has a value");
-        (name.to_owned(), value.to_owned())
+        (name.into(), value.into())
     };
     (flags.into_iter().flat_map(apart).collect(), variables.into_iter().map(variable).collect())
 }

@@ -15,6 +15,7 @@ use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::urls::origin;
 use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
+use secrecy::{ExposeSecret, SecretString};
 use std::io;
 use std::time::Duration;
 use thiserror::Error;
@@ -34,7 +35,7 @@ pub struct Registry {
     /// The token that identifies the new cluster.
     pub token: String,
     /// A user and its password, if the running cluster requires authentication.
-    pub user: Option<(String, String)>,
+    pub user: Option<(String, SecretString)>,
     /// The timeout for connecting.
     pub dial: Duration,
     /// The timeout of a request.
@@ -123,7 +124,7 @@ impl Registry {
     /// Requests a token, if there is a user.
     async fn log_in(&self, grpc: &GrpcConnection, origin: &Uri) -> Result<Token, AttemptError> {
         let Some((name, password)) = self.user.clone() else { return Ok(None) };
-        let request = pb::AuthenticateRequest { name, password };
+        let request = pb::AuthenticateRequest { name, password: password.expose_secret().into() };
         let mut token = AuthClient::with_origin(grpc.clone(), origin.clone());
         let token = token.authenticate(request).await?.into_inner().token;
         Ok(Some(token.parse().map_err(io::Error::other)?))

@@ -1,0 +1,35 @@
+//! Refuses a protecting flag or variable that a configuration file overrules without setting it.
+
+use super::is_missed;
+use crate::server::flags::Options;
+use crate::server::settings::SettingSource;
+use keel_tools::exit::ExitError;
+
+/// Debian's unit and Bitnami's image export these for every member, also for one that has a file. None closes a port.
+const ALWAYS_EXPORTED: [&str; 9] = [
+    flag!("name"),
+    flag!("data-dir"),
+    flag!("listen-peer-urls"),
+    flag!("listen-client-urls"),
+    flag!("initial-advertise-peer-urls"),
+    flag!("initial-cluster"),
+    flag!("initial-cluster-state"),
+    flag!("initial-cluster-token"),
+    flag!("auth-token"),
+];
+
+pub(super) fn refuse(options: &Options) -> Result<(), ExitError> {
+    let settings = &options.written;
+    for (flag, source) in settings.displaced() {
+        let is_usual =
+            *source == SettingSource::Environment && ALWAYS_EXPORTED.contains(&flag.name);
+        if !is_usual && is_missed(options, flag)? {
+            return Err(ExitError::new(format!(
+                "{} cannot act, since only the configuration file counts: set {} there, or leave it out",
+                settings.place_in(flag.name, source),
+                settings.spelling(flag.name),
+            )));
+        }
+    }
+    Ok(())
+}
