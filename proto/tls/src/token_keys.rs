@@ -7,7 +7,7 @@ use super::x509::PublicKey;
 use p521::pkcs8::{DecodePrivateKey, EncodePrivateKey};
 pub use rustls::SignatureScheme;
 use rustls::crypto::ring::sign::any_supported_type;
-use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 pub use rustls::sign::Signer;
 use rustls::sign::SigningKey;
 use std::sync::Arc;
@@ -49,12 +49,12 @@ pub fn is_rsa_signature(
 
 /// A key on P-256 or P-384 in the only form that ring takes: PKCS #8, with its public half.
 #[must_use]
-pub fn whole_curve_key(key: &PrivateKeyDer<'_>) -> Option<Vec<u8>> {
+pub fn whole_curve_key(key: &PrivateKeyDer<'_>) -> Option<PrivatePkcs8KeyDer<'static>> {
     let der = key.secret_der();
     let p256 =
         p256::SecretKey::from_sec1_der(der).or_else(|_| p256::SecretKey::from_pkcs8_der(der));
     let p384 =
         || p384::SecretKey::from_sec1_der(der).or_else(|_| p384::SecretKey::from_pkcs8_der(der));
     let whole = p256.map_or_else(|_| p384()?.to_pkcs8_der(), |key| key.to_pkcs8_der());
-    Some(whole.ok()?.as_bytes().to_vec())
+    Some(whole.ok()?.as_bytes().to_vec().into())
 }

@@ -173,7 +173,11 @@ impl Method {
             }
             Method::Ecdsa(algorithm, _) => {
                 let pkcs8 = token_keys::whole_curve_key(&der()?).ok_or(OTHER_KIND)?;
-                let pair = EcdsaKeyPair::from_pkcs8(algorithm, &pkcs8, &SystemRandom::new());
+                let pair = EcdsaKeyPair::from_pkcs8(
+                    algorithm,
+                    pkcs8.secret_pkcs8_der(),
+                    &SystemRandom::new(),
+                );
                 Ok(with_public_key(pair.or(Err(UNREADABLE))?, SigningKey::Ecdsa))
             }
             Method::P521 => {
