@@ -9,8 +9,9 @@ use std::path::PathBuf;
 pub(super) const DEPLOYMENT_STAMP: &str = "keel.deployment";
 
 impl DataDir {
+    /// A start has refused a stamp that is there and cannot be read.
     pub(crate) fn deployment_stamp(&self) -> Option<u64> {
-        u64::from_str_radix(fs::read_to_string(self.deployment_stamp_path()).ok()?.trim(), 16).ok()
+        parse_stamp(&fs::read(self.deployment_stamp_path()).ok()?)
     }
 
     pub(crate) fn set_deployment_stamp(&self, stamp: u64) -> Result<(), DiskFailure> {
@@ -20,4 +21,8 @@ impl DataDir {
     fn deployment_stamp_path(&self) -> PathBuf {
         self.path.join(MEMBER_DIR).join(DEPLOYMENT_STAMP)
     }
+}
+
+pub(super) fn parse_stamp(file: &[u8]) -> Option<u64> {
+    u64::from_str_radix(str::from_utf8(file).ok()?.trim(), 16).ok()
 }

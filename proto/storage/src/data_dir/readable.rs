@@ -1,7 +1,7 @@
 //! The first check of a start. The later ones decide by which files are there, and what cannot be read must not
 //! pass for missing: the member would begin a new store beside the real one.
 
-use super::deployment_stamp::DEPLOYMENT_STAMP;
+use super::deployment_stamp::{DEPLOYMENT_STAMP, parse_stamp};
 use super::volume::{cannot, entries, exists};
 use super::{Layout, MEMBER_DIR, REPAIR_MARKER};
 use crate::EtcdDir;
@@ -28,8 +28,13 @@ impl Layout<'_> {
             }
         }
         let stamp = self.dir.join(MEMBER_DIR).join(DEPLOYMENT_STAMP);
-        if exists(&stamp)? {
-            fs::read(&stamp).map_err(cannot("read", &stamp))?;
+        if exists(&stamp)?
+            && parse_stamp(&fs::read(&stamp).map_err(cannot("read", &stamp))?).is_none()
+        {
+            return Err(Failure::new(format!(
+                "{} is damaged: if these files are this deployment's own, and no copy of another's, remove it",
+                stamp.display()
+            )));
         }
         Ok(())
     }
@@ -56,6 +61,7 @@ mod tests {
             ("member/keel.way-back", "keel.way-back", "cannot look for"),
             ("repair-unfinished", "repair-unfinished", "cannot look for"),
             ("member/keel.deployment", ".", "cannot read"),
+            ("member/keel.deployment", "/dev/null", "is damaged"),
         ] {
             let dir = tempfile::tempdir().expect("there is room");
             let link = dir.path().join(name);
