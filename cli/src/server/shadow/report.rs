@@ -5,7 +5,7 @@ use super::survey::ClusterSurvey;
 use super::trial::Trial;
 use keel_core::NodeId;
 use keel_core::shadow::{Findings, Observations};
-use keel_wire::messages::shadow::{ShadowReport, ShadowVerdict};
+use keel_wire::messages::shadow::{KeyDifference, ShadowReport, ShadowVerdict};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -30,7 +30,11 @@ impl Trial {
             entries_applied: status.applied.0.saturating_sub(record.entries_skipped),
             disk_bytes: disk_usage(data_dir) + wal_dir.map_or(0, disk_usage),
             counts: record.counts,
-            first_difference: record.first_key.clone(),
+            first_difference: record.first_key.clone().map(|difference| KeyDifference {
+                // Whoever the voters would refuse must not learn a key here.
+                key: difference.key.filter(|_| self.options.access >= self.voters.access),
+                ..difference
+            }),
             members: survey.members.clone(),
         });
     }
