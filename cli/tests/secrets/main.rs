@@ -154,6 +154,31 @@ fn use_proxies_and_console(search: &mut Search, server: &Server, root: &str) {
 }
 
 #[test]
+fn the_secrets_of_a_production_file_reach_no_rehearsal() {
+    let (dir, mut search) = (temp_dir(), Search::default());
+    let dir = dir.path();
+    let simulator = ours().with_file_name("keel-sim");
+    assert!(simulator.exists(), "keel-sim is not built: run `cargo test --workspace`");
+    let simulator = Tool::new(simulator).in_dir(dir);
+    let password = search.plant("the password of discovery");
+    let credentials = search.plant("the credentials of a store");
+    let settings = format!(
+        "archive-url: s3://user:{credentials}@bucket\ndiscovery-config:\n  client:\n    auth:\n      password:"
+    );
+    files::write(dir.join("scenario.txt"), "flags --config-file=etcd.yaml\nrun 1s\n");
+    for (value, is_valid) in [
+        (password.clone(), true),
+        (format!("'{password}"), false),
+        (format!("[{password}]"), false),
+    ] {
+        files::write(dir.join("etcd.yaml"), format!("{settings} {value}\n"));
+        assert_eq!(search.run(&simulator, "trace scenario.txt --html=page.html"), is_valid);
+        search.add_files(&dir.join("page.html"));
+    }
+    search.assert_no_leak();
+}
+
+#[test]
 fn private_keys_and_signed_tokens_reach_no_output() {
     let (dir, mut search) = (temp_dir(), Search::default());
     let authority = Authority::new(dir.path(), "ca");
