@@ -13,7 +13,7 @@ mod password_threads;
 mod recorder;
 mod setup;
 
-pub use archive::{HeldSnapshot, ObjectArchive};
+pub use archive::{HeldSnapshot, ObjectArchive, check_mounted};
 pub use clock::executor;
 pub use entropy::seed;
 #[doc(hidden)]

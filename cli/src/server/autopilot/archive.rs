@@ -20,20 +20,15 @@ use keel_tools::exit::ExitError;
 use keel_tools::received::receive;
 use keel_tools::snapshot_location::SnapshotLocation;
 use keel_wire::files::restore::restore_database;
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, fs, io, thread};
+use std::{fmt, fs, thread};
 use tokio::sync::oneshot;
 
 /// How long to wait for a process that writes the snapshot.
 const PATIENCE: Duration = Duration::from_secs(10);
-
-const FSTAB: &str = "/etc/fstab";
-const MOUNTS: &str = "/proc/self/mounts";
 
 /// What is at `--archive-url` and `--autopilot-restore-from`.
 #[derive(Clone)]
@@ -128,12 +123,7 @@ impl StoredBackups {
         let StorageUrl::File(path) = StorageUrl::parse(&self.url)? else {
             return self.clusters(&self.url).await;
         };
-        if let Some(share) = missing_mount(&path, |table| fs::read(table))? {
-            return Err(ExitError::new(format!(
-                "{0} is not mounted: run `mount {0}`, or remove it from /etc/fstab",
-                share.display()
-            )));
-        }
+        keel_process::check_mounted(&path)?;
         // A link that leads nowhere counts as the nearest directory: its target may be on the share.
         let nearest = path.ancestors().find(|dir| dir.symlink_metadata().is_ok());
         if matches!(path.try_exists(), Ok(false))
@@ -227,54 +217,6 @@ impl StoredBackups {
     }
 }
 
-/// A mount point at or above a path that is in fstab but not mounted.
-fn missing_mount(
-    path: &Path,
-    read: impl Fn(&str) -> io::Result<Vec<u8>>,
-) -> Result<Option<PathBuf>, ExitError> {
-    let points_in = |table| match read(table) {
-        Ok(bytes) => Ok(mount_points(&bytes)),
-        Err(error) if table == FSTAB && error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(ExitError::new(format!(
-            "cannot tell whether {} is mounted: make {table} readable: {error}",
-            path.display()
-        ))),
-    };
-    let wanted = points_in(FSTAB)?;
-    // In a chroot, the root is not among the mounts.
-    for dir in path.ancestors().filter(|dir| dir.parent().is_some()) {
-        let real = dir.canonicalize().unwrap_or_else(|_| dir.into());
-        let is_wanted = wanted.iter().any(|point| point == dir || *point == real);
-        if is_wanted && !points_in(MOUNTS)?.contains(&real) {
-            return Ok(Some(real));
-        }
-    }
-    Ok(None)
-}
-
-/// The second column of a table in the format of fstab. As for `mount`, the table is bytes and has no encoding.
-fn mount_points(table: &[u8]) -> Vec<PathBuf> {
-    let point = |line: &[u8]| {
-        let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-        words.next().filter(|device| !device.starts_with(b"#"))?;
-        words.next().map(unescaped)
-    };
-    table.split(|byte| *byte == b'\n').filter_map(point).collect()
-}
-
-/// A path in which `\040` stands for a space, and so on.
-fn unescaped(mut word: &[u8]) -> PathBuf {
-    let mut path = Vec::new();
-    while let [first, rest @ ..] = word {
-        let digits = rest.get(..3).filter(|_| *first == b'\\');
-        let escaped =
-            digits.and_then(|digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 8).ok());
-        path.push(escaped.unwrap_or(*first));
-        word = if escaped.is_some() { &rest[3..] } else { rest };
-    }
-    OsString::from_vec(path).into()
-}
-
 /// Whether a directory is more than a bare mount point: it has entries, or a file system of its own.
 fn is_mounted(dir: &Path) -> bool {
     if let (Ok(own), Ok(parent)) = (dir.metadata(), dir.join("..").metadata())
@@ -325,42 +267,6 @@ mod tests {
             fs::create_dir_all(&folder).expect("there is room");
             fs::write(folder.join("object"), "").expect("there is room");
             assert_eq!(count(&archive), Ok(clusters), "{folder:?}");
-        }
-    }
-
-    #[test]
-    fn a_share_in_fstab_must_be_mounted() {
-        let fstab = b"# f\xfcr etcd\r\n/dev/a / ext4\n#nas:/ /old nfs\nnas:/ /my\\040share/ nfs\nnas:/ /a\\134b nfs";
-        let table: [(_, &[u8], _); 6] = [
-            ("/my share", b"", Some("/my share")),
-            ("/my share/etcd", b"/dev/b /media/M\xfcller vfat", Some("/my share")),
-            ("/my share", b"nas:/ /my\\040share nfs4", None),
-            ("/a\\b", b"", Some("/a\\b")),
-            ("/my shares", b"", None),
-            ("/old", b"", None),
-        ];
-        for (archive, mounted, missing) in table {
-            let read = |table: &str| Ok(if table == FSTAB { &fstab[..] } else { mounted }.to_vec());
-            let found = missing_mount(Path::new(archive), read).expect("both can be read");
-            assert_eq!(found, missing.map(PathBuf::from), "{archive}");
-        }
-    }
-
-    #[test]
-    fn a_table_that_cannot_be_read_proves_no_mount() {
-        use io::ErrorKind::{NotFound, PermissionDenied};
-        for (archive, unreadable, error, waits) in [
-            ("/share", FSTAB, PermissionDenied, true),
-            ("/share", FSTAB, NotFound, false),
-            ("/share", MOUNTS, NotFound, true),
-            ("/local", MOUNTS, NotFound, false),
-        ] {
-            let read = |table: &str| match table == unreadable {
-                true => Err(error.into()),
-                false => Ok(b"nas:/ /share nfs".to_vec()),
-            };
-            let found = missing_mount(Path::new(archive), read);
-            assert_eq!(found.is_err(), waits, "{archive}, {unreadable}: {error}");
         }
     }
 

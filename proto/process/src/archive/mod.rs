@@ -9,9 +9,11 @@ mod age;
 mod claim;
 mod clear_text;
 mod log;
+mod mounts;
 mod segments;
 mod snapshot;
 mod thread;
 
+pub use mounts::check_mounted;
 pub use snapshot::HeldSnapshot;
 pub use thread::ObjectArchive;

@@ -4,6 +4,7 @@ use super::age::SharedAge;
 use super::claim::claim;
 use super::clear_text::allow_clear_text;
 use super::log::{ArchiveLog, RequestKind};
+use super::mounts::check_mounted;
 use super::segments::SegmentDir;
 use super::snapshot::HeldSnapshot;
 use crate::clock::SystemClock;
@@ -16,6 +17,7 @@ use keel_host::{Failure, Time};
 use keel_server::archive::{ArchiveParts, ArchiveWriter};
 use keel_storage::ArchiveStore;
 use keel_storage::compression::compress;
+use keel_storage::object_storage::StorageUrl;
 use keel_wire::files::bbolt::{Contents, check_names, export};
 use std::collections::BTreeSet;
 use std::thread;
@@ -231,8 +233,15 @@ impl ArchiveThread {
         self.planner.done(self.clock.now(), result);
     }
 
-    /// Nothing is written before the first claim. A later one that fails does not hold up the log.
+    /// Nothing is written to a bare mount point, or before the first claim. A later claim that fails does not hold up
+    /// the log.
     async fn may_write(&mut self) -> bool {
+        if let Ok(StorageUrl::File(path)) = StorageUrl::parse(&self.store.to_string())
+            && let Err(why) = check_mounted(&path)
+        {
+            self.failed(RequestKind::Write, &why.to_string());
+            return false;
+        }
         let (mut labels, now) = (self.parts.labels(), self.clock.now());
         labels.insert(ArchiveLabel::of_url(&self.store.to_string()));
         if self.store.encrypts() {
