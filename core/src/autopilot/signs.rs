@@ -63,9 +63,7 @@ impl Signs {
         {
             return Some(url);
         }
-        let is_led = survey.fellows(own).any(|(url, _)| survey.reports[url].may_be_led());
-        // A clone waits for a recovery, whoever answers.
-        if is_led || self.is_clone(survey) {
+        if !self.is_unproven_rename(survey) {
             return None;
         }
         let is_known = |url: &String| {
@@ -77,6 +75,17 @@ impl Signs {
                 )
         };
         survey.own().declared.iter().find(|url| !is_known(url))
+    }
+
+    /// Whether files from another deployment would run under this one's name, while their cluster has no leader. A clone
+    /// does not: it waits for a recovery, whoever answers.
+    pub(crate) fn is_unproven_rename(&self, survey: &Survey) -> bool {
+        let Some(own) = survey.own().running() else { return false };
+        let is_led = survey.fellows(own).any(|(url, _)| survey.reports[url].may_be_led());
+        self.has_foreign_files
+            && !is_led
+            && !self.is_clone(survey)
+            && !mutant!(LeftoverPassesForRename)
     }
 
     /// What a member that knows no leader waits for.

@@ -104,7 +104,7 @@ impl fmt::Display for Wait {
                 urls.join(", ")
             ),
             Wait::Founder(url) => write!(f, "{url} to bootstrap the cluster: `etcdctl autopilot status` shows what it needs"),
-            Wait::Callers => f.write_str("calls from an earlier cluster, before bootstrapping a new one: that takes seconds"),
+            Wait::Callers => f.write_str("calls from an earlier cluster, before another one serves here: that takes seconds"),
             Wait::SingleConsent => f.write_str(
                 "opt-in to bootstrap a single-member cluster: if no data was lost, start with \
                  --autopilot-found-alone",
@@ -194,9 +194,9 @@ impl fmt::Display for Wait {
             Wait::Leftover(url) => write!(
                 f,
                 "an operator: these files have last run under another --autopilot-name, and {url} does not answer as \
-                 a member of their cluster; if they are left from a drill, stop the hosts that have such files, move \
-                 those away, and start them on empty data directories; if only the name has changed, start this \
-                 member with the former one, and change the name when the cluster is at rest"
+                 a member of their cluster; if only the name has changed, start this member with the former one, and \
+                 change the name when the cluster is at rest; if the files are left from a drill, stop the hosts that \
+                 have such files, move those away, and start them on empty data directories"
             ),
             Wait::Departure(url) => write!(
                 f,

@@ -184,6 +184,11 @@ impl<D: StartDriver> Vetting<'_, D> {
             // Peers that lack a leader would take its report for a proof that their cluster was replaced.
             return Verdict::Withdraw(Wait::Leftover(peer.clone()).to_string());
         }
+        // A cluster that moves to this host is not in its flags, and shows only by its calls.
+        let may_be_drill = self.start.signs.is_unproven_rename(survey);
+        if may_be_drill && !has_listened && !self.start.requests.recovery {
+            return Verdict::Withdraw(Wait::Callers.to_string());
+        }
         self.rival = rival_at_start(survey, self.member.is_sole_voter, self.rival.take());
         let (recovers, start) = (self.may_recover(survey), &mut *self.start);
         if let Some(wait) = start.deference.judge(start.signs.twin(self.member.id), true) {
