@@ -169,7 +169,7 @@ impl ValueSeed<'_> {
             Kind::Uint32 => u32::try_from(number).map(Value::U32),
             Kind::Uint64 => u64::try_from(number).map(Value::U64),
             Kind::Enum(_) => i32::try_from(number).map(Value::EnumNumber),
-            _ => return Err(E::custom(format!("{number} where {:?} is expected", self.0))),
+            _ => return Err(E::custom(format!("a number where {:?} is expected", self.0))),
         };
         value.map(Some).map_err(|_| E::custom(format!("{number} is out of range")))
     }
