@@ -9,6 +9,7 @@ use keel_storage::encryption::Recipients;
 use keel_storage::object_storage::StorageUrl;
 use keel_tools::connection::public_servers;
 use keel_tools::exit::ExitError;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,12 +65,27 @@ pub(super) fn open(options: &Options) -> Result<Option<Arc<dyn ArchiveWriter>>, 
         .map_err(|failure| ExitError::new(format!("--archive-url: {failure}")))?
         .with_compression(options.archive_compression);
     if let Some(list) = options.archive_recipients.clone()? {
-        let recipients = Recipients::parse(&list)
-            .map_err(|failure| ExitError::new(format!("--archive-recipients: {failure}")))?;
-        store = store.with_recipients(recipients);
+        store = store.with_recipients(read_recipients(&list)?);
     }
     let (interval, retention) = (options.archive_interval, options.archive_retention);
     Ok(Some(Arc::new(ObjectArchive { store, interval, retention })))
+}
+
+/// Reads the recipients, unless one of their files does not open.
+pub(super) fn check_recipients(
+    options: &Options,
+    opens: impl Fn(&Path) -> bool,
+) -> Result<(), ExitError> {
+    let Some(list) = options.archive_recipients.clone()? else { return Ok(()) };
+    let mut files = list.split(',').map(str::trim).filter(|item| !item.starts_with("age1"));
+    if files.all(|file| opens(Path::new(file))) {
+        read_recipients(&list)?;
+    }
+    Ok(())
+}
+
+fn read_recipients(list: &str) -> Result<Recipients, ExitError> {
+    Recipients::parse(list).map_err(|why| ExitError::new(format!("--archive-recipients: {why}")))
 }
 
 /// Says whether the archive is encrypted, if there is one.

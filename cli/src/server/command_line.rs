@@ -1,6 +1,7 @@
 //! Splits the server's command line into flags and their values, as Go's flag package does.
 
 use super::flags::{self, Empty, Flag, Kind, experimental_flags, flags};
+use super::values::has_private_key;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use keel_tools::exit::ExitError;
@@ -76,7 +77,9 @@ fn in_claps_form(args: impl Iterator<Item = OsString>) -> Result<Vec<OsString>, 
             break;
         }
         let Some(text) = dashed(&arg) else {
-            return Err(ExitError::new(format!("{:?} is not a valid flag", arg.to_string_lossy())));
+            let word = arg.to_string_lossy();
+            let word = if has_private_key(&word) { "a private key" } else { &format!("{word:?}") };
+            return Err(ExitError::new(format!("{word} is not a valid flag")));
         };
         let takes_next = text == "proxy"
             || accepted_flags().any(|(name, kind)| text == name && kind != Kind::Switch);

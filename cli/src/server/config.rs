@@ -12,6 +12,7 @@ use keel_core::NodeId;
 use keel_core::limits::{LEADER_PRIORITY_DEFAULT, LEADER_PRIORITY_MAX};
 use keel_core::members::Cluster;
 use keel_core::planner::FileOptions;
+use keel_host::tls::authorities;
 use keel_server::api::{Access, CLUSTER_VERSION};
 use keel_server::config::{
     Config, CorruptionChecks, InitialMembership, Limits, MemberConfig, QUOTA_DEFAULT,
@@ -90,6 +91,11 @@ impl CheckedConfig {
         if self.tls.files().all(opens) {
             self.tls.read_once(&self.config)?;
         }
+        let bundles = [&options.trusted_ca_file, &options.peer_trusted_ca_file];
+        for path in bundles.into_iter().flatten().filter(|path| opens(path)) {
+            authorities(path)?;
+        }
+        archive::check_recipients(options, opens)?;
         if options.auth_token.files().all(opens) {
             authentication::tokens(options)?;
         }
@@ -474,6 +480,8 @@ mod tests {
         std::fs::write(&file, b"f\xfcr").expect("there is room");
         for line in [
             "--peer-trusted-ca-file=@",
+            "--peer-trusted-ca-file=@ --peer-cert-file=/none --peer-key-file=/none",
+            "--archive-url=file:///a --archive-recipients=@",
             "--listen-metrics-urls=https://127.0.0.1:1 --cert-file=@ --key-file=@",
             "--auth-token=jwt,priv-key=@,sign-method=RS256",
             "--autopilot-peers=http://a:1,http://b:1 --autopilot-root-password-file=@",

@@ -4,8 +4,11 @@
 //! nothing are passed on, since one of them may be meant to close a port.
 
 mod go_names;
+mod idle;
 mod values;
 mod yaml;
+
+pub(super) use idle::IdleKey;
 
 use super::flags::{ExperimentalFlag, FILE_ONLY, Flag, experimental_flags, flags};
 use go_names::{GO_NAMES, GoName};
@@ -44,18 +47,6 @@ pub(super) struct KeyPlace {
     pub(super) keys: Vec<String>,
 }
 
-/// A key that sets nothing.
-#[derive(Clone)]
-pub(super) struct IdleKey {
-    pub(super) place: KeyPlace,
-    /// Its value; `None` for a list or a map that is not empty.
-    pub(super) text: Option<String>,
-    /// Whether it is within a map that has an anchor, from where an alias may take it to its place.
-    pub(super) is_in_template: bool,
-    /// Whether it is a key of etcd's, which a later section has replaced, or which is in a later document.
-    pub(super) is_known: bool,
-}
-
 /// Reads the file at `path`.
 pub(super) fn read(path: &Path) -> Result<FileValues, ExitError> {
     let (mut content, name) = (Vec::new(), path.display());
@@ -77,10 +68,12 @@ pub(super) fn read(path: &Path) -> Result<FileValues, ExitError> {
 
 fn parse(text: &str) -> Result<FileValues, Mistake> {
     let documents = yaml::documents(text)?;
-    let file = documents.first().unwrap_or(&Node::Null);
+    let file = documents.all.first().unwrap_or(&Node::Null);
     if !matches!(file, Node::Map(_) | Node::Null) {
         return Err(Mistake { line: 1, why: "the file must contain a map of keys".into() });
     }
+    let known = Vec::from_iter(known_keys());
+    check_sections(file, &known)?;
     let mut values = FileValues::default();
     for flag in settings() {
         values.flags.extend(flag_value(file, flag, &flag.keys(), |value| Ok(value.clone()))?);
@@ -95,13 +88,21 @@ fn parse(text: &str) -> Result<FileValues, Mistake> {
         let text = text.map_err(|why| mistake(entry.line, flag.key(), &why))?;
         values.experimental.extend(text.map(|text| (flag, text)));
     }
-    let known = Vec::from_iter(known_keys());
     values.unknown = unknown_keys(file, &[], &known);
-    let mut search = IdleSearch { file, known: &known, found: Vec::new() };
-    for (nth, document) in documents.iter().enumerate() {
-        search.section(document, &[], Section { is_template: false, is_read: nth == 0 });
+    Ok(FileValues { idle: idle::keys(&documents, &known), ..values })
+}
+
+/// Refuses a list or a text in the place of a section, as etcd does.
+fn check_sections(file: &Node, known: &[Vec<&str>]) -> Result<(), Mistake> {
+    for section in known.iter().flat_map(|keys| (1..keys.len()).map(|depth| &keys[..depth])) {
+        if let Some(entry) = last_entry(file, section)
+            && !matches!(entry.value, Node::Map(_) | Node::Null)
+        {
+            let why = "invalid value: it must be a section of lines such as `key: value`";
+            return Err(mistake(entry.line, &section.join("."), why));
+        }
     }
-    Ok(FileValues { idle: search.found, ..values })
+    Ok(())
 }
 
 /// All that a file can set. It cannot name another file.
@@ -167,52 +168,6 @@ fn unknown_keys(section: &Node, path: &[&str], known: &[Vec<&str>]) -> Vec<Strin
 /// Whether the keys of a setting begin with those that are written.
 fn leads_to(path: &[&str], keys: &[&str]) -> bool {
     keys.len() >= path.len() && path.iter().zip(keys).all(|(written, key)| spells(written, key))
-}
-
-/// Collects the keys that set nothing.
-struct IdleSearch<'a> {
-    /// The document that counts.
-    file: &'a Node,
-    known: &'a [Vec<&'static str>],
-    found: Vec<IdleKey>,
-}
-
-#[derive(Clone, Copy)]
-struct Section {
-    is_template: bool,
-    /// Whether it is in the document that counts.
-    is_read: bool,
-}
-
-impl IdleSearch<'_> {
-    fn section(&mut self, node: &Node, path: &[&str], section: Section) {
-        for Entry { key, line, has_anchor, value } in node.entries() {
-            let path = [path, &[key.as_str()]].concat();
-            let known = self.known.iter().find(|keys| leads_to(&path, keys));
-            let setting = known.filter(|keys| keys.len() == path.len());
-            if section.is_read && setting.is_some_and(|keys| last_entry(self.file, keys).is_some())
-            {
-                continue;
-            }
-            let has_value = match value {
-                Node::Null => false,
-                Node::Bare(text) | Node::Text(text) => !text.is_empty(),
-                Node::List(items) => !items.is_empty(),
-                Node::Map(entries) => !entries.is_empty() && known.is_none(),
-            };
-            if has_value {
-                let keys = path.iter().map(|key| String::from(*key)).collect();
-                self.found.push(IdleKey {
-                    place: KeyPlace { line: *line, keys },
-                    text: value.text().map(String::from),
-                    is_in_template: section.is_template,
-                    is_known: setting.is_some(),
-                });
-            }
-            let is_template = section.is_template || *has_anchor && known.is_none();
-            self.section(value, &path, Section { is_template, ..section });
-        }
-    }
 }
 
 /// Of all entries that `keys` lead to, the one that counts.
@@ -349,9 +304,7 @@ mod tests {
         assert_eq!(unknown, ["archive-recipient", "peer-transport-security.key"]);
         let text = "NAME: a\nPeer-Transport-Security: {<<: {Cert-File: b, Key: c}}";
         assert_eq!(parse(text).expect("a configuration").unknown, ["Peer-Transport-Security.Key"]);
-        for key in ["config-file", "client-transport-security"] {
-            assert_eq!(parse(&format!("{key}: [a]")).expect("a configuration").unknown, [key]);
-        }
+        assert_eq!(parse("config-file: a").expect("a configuration").unknown, ["config-file"]);
     }
 
     #[test]
@@ -390,6 +343,8 @@ mod tests {
             ("name: [", 1, "invalid YAML"),
             ("- a", 1, "a map of keys"),
             ("\nname: {a: 1}", 2, "name: invalid value"),
+            ("client-transport-security:\n- cert-file: a", 1, "it must be a section"),
+            ("discovery-config:\n  client: a", 2, "discovery-config.client: invalid value"),
             ("<<:", 1, "<< needs a map"),
             ("<<: [[{name: a}]]", 1, "<< needs a map"),
             ("ListenPeerUrls: []", 1, "ListenPeerUrls: it names no URL"),

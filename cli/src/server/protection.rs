@@ -60,6 +60,11 @@ fn protects(flag: &Flag) -> bool {
         || is_of_first_start(flag)
 }
 
+/// Whether a flag says which certificates get in.
+fn decides_admission(flag: &Flag) -> bool {
+    ["cert-auth", "trusted-ca", "allowed-", "crl-"].iter().any(|part| flag.name.contains(part))
+}
+
 /// Whether a flag is also set in a form that counts. A CA alone makes a port demand certificates.
 fn is_in_force(options: &Options, flag: &Flag) -> bool {
     options.written.is_changed(flag.name)

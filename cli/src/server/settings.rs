@@ -4,7 +4,7 @@ use super::command_line::CommandLine;
 use super::file::{self, FlagValue, IdleKey, KeyPlace};
 use super::flags::{self, Empty, ExperimentalFlag, Flag, FlagEffect, Kind, Successor};
 use super::flags::{experimental_flags, flag, flags, variable};
-use super::values::is_blank;
+use super::values::{has_private_key, is_blank};
 use keel_server::config::StartupLine;
 use keel_tools::exit::ExitError;
 use std::collections::BTreeMap;
@@ -19,9 +19,6 @@ pub(super) const HEALTH: &str = "healthcheck";
 /// The variable that names the configuration file.
 const CONFIG_FILE_VARIABLE: &str = "ETCD_CONFIG_FILE";
 
-/// Parts of a private key. Messages show the paths of files, so a key in the place of its path must stop before them.
-const KEY_MARKS: [&str; 2] = ["PRIVATE KEY-----", "AGE-SECRET-KEY-"];
-
 /// The value of every flag, and which were set.
 #[derive(Clone)]
 pub struct Settings {
@@ -33,7 +30,7 @@ pub struct Settings {
     /// Path of the configuration file, if there is one.
     file: Option<PathBuf>,
     /// The flags and variables that the file overrules, unless they only repeat a default.
-    displaced: Vec<(&'static Flag, SettingSource)>,
+    displaced: Vec<Displaced>,
     /// Keys of that file, or else variables with etcd's prefix, that belong to no flag.
     unknown: Vec<String>,
     /// The keys of the file that set nothing.
@@ -61,6 +58,15 @@ pub(super) enum SettingSource {
     File(KeyPlace),
     /// By the flag that it has replaced, in any of these places.
     Predecessor,
+}
+
+/// A flag or a variable that a file overrules.
+#[derive(Clone)]
+pub(super) struct Displaced {
+    pub(super) flag: &'static Flag,
+    pub(super) source: SettingSource,
+    /// Whether the file leaves the setting with another value.
+    pub(super) differs: bool,
 }
 
 type Environment = BTreeMap<String, OsString>;
@@ -100,7 +106,7 @@ impl Settings {
         match paths.into_iter().flatten().find(|path| !path.is_empty()) {
             Some(path) => {
                 settings.read_file(Path::new(path))?;
-                settings.displaced = displaced(&line, &environment);
+                settings.note_displaced(&line, &environment);
             }
             None => settings.read_flags(&line, &environment)?,
         }
@@ -126,6 +132,12 @@ impl Settings {
     }
 
     fn read_file(&mut self, path: &Path) -> Result<(), ExitError> {
+        let name = path.to_string_lossy();
+        if name.trim_end().contains('\n') || has_private_key(&name) {
+            return Err(ExitError::new(
+                "--config-file has a file's content: give it the file's path",
+            ));
+        }
         let file = file::read(path)?;
         self.file = Some(path.to_owned());
         for FlagValue { flag, text, place } in file.flags {
@@ -140,6 +152,26 @@ impl Settings {
         self.unknown = file.unknown;
         self.idle_keys = file.idle;
         Ok(())
+    }
+
+    /// Notes the flags and variables that ask for more than a default.
+    fn note_displaced(&mut self, line: &CommandLine, environment: &Environment) {
+        for flag in flags().filter(|flag| flag.name != flag!("config-file")) {
+            let counts = |value: &OsString| !value.is_empty() || flag.empty != Empty::Unset;
+            let variable = environment.get(&flag.variable()).filter(|value| !value.is_empty());
+            let given = [
+                (line.value(flag).filter(counts), SettingSource::Line),
+                (variable.cloned(), SettingSource::Environment),
+            ];
+            for (value, source) in given {
+                let Some(value) = value else { continue };
+                let text = flag.read(&value.to_string_lossy()).unwrap_or_default();
+                if text.is_empty() || text != flag.default {
+                    let differs = text != self.value(flag.name).to_string_lossy();
+                    self.displaced.push(Displaced { flag, source, differs });
+                }
+            }
+        }
     }
 
     fn read_flags(
@@ -207,7 +239,7 @@ impl Settings {
     ) -> Result<(), ExitError> {
         let text = value.to_string_lossy();
         let refusal = |why| ExitError::new(format!("{}: {why}", self.place_in(flag.name, &source)));
-        if KEY_MARKS.iter().any(|mark| text.to_ascii_uppercase().contains(mark)) {
+        if has_private_key(&text) {
             return Err(refusal(
                 "the value is a private key: keep that in a file, and name the file",
             ));
@@ -277,7 +309,7 @@ impl Settings {
             text: "loaded the configuration file; other flags and variables are ignored",
             fields: vec![("path", path.display().to_string().into())],
         });
-        let displaced = self.displaced.iter().map(|(flag, source)| StartupLine {
+        let displaced = self.displaced.iter().map(|Displaced { flag, source, .. }| StartupLine {
             warns: true,
             text: "ignoring a setting outside the configuration file",
             fields: vec![("setting", self.place_in(flag.name, source).into())],
@@ -339,7 +371,7 @@ impl Settings {
     }
 
     fn is_default(&self, flag: &Flag) -> bool {
-        let value = self.text(flag.name);
+        let value = &*self.value(flag.name).to_string_lossy();
         value == flag.default || matches!((value, flag.default), ("0" | "0s", "0" | "0s"))
     }
 
@@ -391,7 +423,7 @@ impl Settings {
     }
 
     /// The flags and variables that the file overrules.
-    pub(super) fn displaced(&self) -> &[(&'static Flag, SettingSource)] {
+    pub(super) fn displaced(&self) -> &[Displaced] {
         &self.displaced
     }
 
@@ -483,25 +515,6 @@ impl Settings {
             _ => ExitError::syntax(format!("invalid value {value:?} for flag -{name}: {why}")),
         }
     }
-}
-
-/// The flags and variables that ask for more than a default.
-fn displaced(line: &CommandLine, environment: &Environment) -> Vec<(&'static Flag, SettingSource)> {
-    let mut displaced = Vec::new();
-    for flag in flags().filter(|flag| flag.name != flag!("config-file")) {
-        let given = [
-            (line.value(flag), SettingSource::Line),
-            (environment.get(&flag.variable()).cloned(), SettingSource::Environment),
-        ];
-        for (value, source) in given {
-            let value = value.unwrap_or_default();
-            let read = flag.read(&value.to_string_lossy());
-            if !value.is_empty() && read.as_deref() != Ok(flag.default) {
-                displaced.push((flag, source));
-            }
-        }
-    }
-    displaced
 }
 
 #[cfg(test)]

@@ -147,12 +147,19 @@ pub(super) fn check_client<'a>(
     flags: TlsFlags<'_>,
     mut endpoints: impl Iterator<Item = &'a str>,
 ) -> Result<(), ExitError> {
+    let asks_for_tls = !flags.plain || flags.cacert.is_some() || flags.cert.is_some();
     // Half a pair is refused before any file is read.
     let (cert, key) =
         (flags.cert.filter(|_| flags.key.is_none()), flags.key.filter(|_| flags.cert.is_none()));
-    let tls = TlsSettings::of(TlsFlags { cert, key, cacert: None, ..flags })?;
+    let tls = TlsSettings::of(TlsFlags { cert, key, cacert: None, plain: !asks_for_tls, ..flags })?;
     endpoints.try_for_each(|endpoint| {
-        refuse_credentials(endpoint).and_then(|()| tls.address(endpoint)).map(drop)
+        refuse_credentials(endpoint)?;
+        match tls.address(endpoint)?.tls {
+            None if asks_for_tls => Err(ExitError::new(format!(
+                "the flags for TLS to {endpoint} cannot act: write https://, or leave them out"
+            ))),
+            _ => Ok(()),
+        }
     })
 }
 

@@ -68,6 +68,13 @@ pub(super) fn switch(word: &str) -> Option<bool> {
     }
 }
 
+/// Whether a text contains a private key. Messages show the paths of files, so a key in the place of its path must be
+/// refused before them.
+pub(super) fn has_private_key(text: &str) -> bool {
+    let text = text.to_ascii_uppercase();
+    ["PRIVATE KEY-----", "AGE-SECRET-KEY-"].iter().any(|mark| text.contains(mark))
+}
+
 /// Whether a text names nothing, as when the variables of a template were unset.
 pub(super) fn is_blank(text: &str) -> bool {
     text.split(',').all(|item| item.trim().is_empty())

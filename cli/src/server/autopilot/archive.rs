@@ -24,7 +24,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, fs, thread};
+use std::{fmt, thread};
 use tokio::sync::oneshot;
 
 /// How long to wait for a process that writes the snapshot.
@@ -240,6 +240,7 @@ mod tests {
     use super::*;
     use futures_lite::future::block_on;
     use keel_core::archive::cluster_folder;
+    use std::fs;
 
     fn count(archive: &Path) -> Result<usize, String> {
         let (source, expects_data, identities, data_dir) = Default::default();

@@ -87,7 +87,7 @@ mod tests {
     use crate::server::values::names;
 
     fn read(name: &str, yaml: &str) -> Option<String> {
-        let value = documents(yaml).expect(yaml).remove(0);
+        let value = documents(yaml).expect(yaml).all.remove(0);
         flag(name).expect(name).read_in_file(&value).ok().flatten()
     }
 

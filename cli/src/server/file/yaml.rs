@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use granit_parser::{Event, Parser, ScanError, StrInput, Tag};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most that a file may amount to with its aliases written out, in bytes. A few lines can stand for gigabytes.
 pub(super) const BYTES_MAX: usize = 1 << 20;
@@ -30,9 +30,18 @@ pub(super) enum Node {
 pub(super) struct Entry {
     pub(super) key: String,
     pub(super) line: usize,
-    /// Whether the value has an anchor, and so may stand here only to be used elsewhere.
-    pub(super) has_anchor: bool,
+    pub(super) anchor: Option<usize>,
+    /// Whether a merge key has put it here.
+    pub(super) is_merged: bool,
     pub(super) value: Node,
+}
+
+/// All that a text holds.
+#[derive(Debug)]
+pub(super) struct Documents {
+    pub(super) all: Vec<Node>,
+    /// The anchors that an alias refers to.
+    pub(super) used_anchors: BTreeSet<usize>,
 }
 
 /// What is wrong with a file. It quotes no value, since that may be a password.
@@ -61,7 +70,7 @@ impl From<ScanError> for Mistake {
 }
 
 /// The documents of a text.
-pub(super) fn documents(text: &str) -> Result<Vec<Node>, Mistake> {
+pub(super) fn documents(text: &str) -> Result<Documents, Mistake> {
     if let Some((before, _)) = text.split_once(OLD_LINE_ENDS) {
         let why = "Unicode's line ends are not supported: save the file with LF or CR LF".into();
         return Err(Mistake { line: before.split('\n').count(), why });
@@ -75,12 +84,20 @@ pub(super) fn documents(text: &str) -> Result<Vec<Node>, Mistake> {
         block_nesting_limit: DEPTH_MAX,
     };
     let events = Parser::new_from_str_with_options(text, options);
-    let mut reader = Reader { events, line: 1, bytes: 0, anchors: BTreeMap::new() };
-    let mut documents = Vec::new();
+    let mut reader = Reader {
+        events,
+        line: 1,
+        bytes: 0,
+        anchors: BTreeMap::new(),
+        used_anchors: BTreeSet::new(),
+    };
+    let mut all = Vec::new();
     loop {
         match reader.next_event()? {
-            Event::StreamEnd { .. } => return Ok(documents),
-            event if event.is_node() => documents.push(reader.node(event)?),
+            Event::StreamEnd { .. } => {
+                return Ok(Documents { all, used_anchors: reader.used_anchors });
+            }
+            event if event.is_node() => all.push(reader.node(event)?),
             _ => {}
         }
     }
@@ -94,6 +111,7 @@ struct Reader<'a> {
     bytes: usize,
     /// Each value that has an anchor, and what it amounts to.
     anchors: BTreeMap<usize, (Node, usize)>,
+    used_anchors: BTreeSet<usize>,
 }
 
 impl<'a> Reader<'a> {
@@ -160,7 +178,7 @@ impl<'a> Reader<'a> {
             let line = self.line;
             let key = self.node(event)?;
             let event = self.next_event()?;
-            let has_anchor = event.anchor_id().is_some();
+            let anchor = event.anchor_id();
             let value = self.node(event)?;
             let mistake = |why: &str| Mistake { line, why: why.into() };
             match key {
@@ -169,7 +187,7 @@ impl<'a> Reader<'a> {
                     entries.extend(merged.ok_or(mistake("<< needs a map, or a list of maps"))?);
                 }
                 Node::Bare(key) | Node::Text(key) => {
-                    entries.push(Entry { key, line, has_anchor, value });
+                    entries.push(Entry { key, line, anchor, is_merged: false, value });
                 }
                 _ => return Err(mistake("a key must be a text")),
             }
@@ -180,6 +198,7 @@ impl<'a> Reader<'a> {
         let found = anchor.and_then(|anchor| self.anchors.get(&anchor)).cloned();
         let (node, bytes) = found.ok_or_else(|| self.mistake("a value cannot contain itself"))?;
         self.count(bytes)?;
+        self.used_anchors.extend(anchor);
         Ok(node)
     }
 
@@ -205,7 +224,7 @@ fn merged(value: Node) -> Option<Vec<Entry>> {
     let mut entries = Vec::new();
     for source in sources.into_iter().rev() {
         let Node::Map(source) = source else { return None };
-        entries.extend(source);
+        entries.extend(source.into_iter().map(|entry| Entry { is_merged: true, ..entry }));
     }
     Some(entries)
 }

@@ -1,8 +1,8 @@
-//! Refuses a protecting flag or variable that a configuration file overrules without setting it.
+//! Refuses a protecting flag or variable that a configuration file overrules.
 
-use super::is_missed;
+use super::{decides_admission, is_missed};
 use crate::server::flags::Options;
-use crate::server::settings::SettingSource;
+use crate::server::settings::{Displaced, SettingSource};
 use keel_tools::exit::ExitError;
 
 /// Debian's unit and Bitnami's image export these for every member, also for one that has a file. None closes a port.
@@ -20,10 +20,11 @@ const ALWAYS_EXPORTED: [&str; 9] = [
 
 pub(super) fn refuse(options: &Options) -> Result<(), ExitError> {
     let settings = &options.written;
-    for (flag, source) in settings.displaced() {
+    for Displaced { flag, source, differs } in settings.displaced() {
         let is_usual =
             *source == SettingSource::Environment && ALWAYS_EXPORTED.contains(&flag.name);
-        if !is_usual && is_missed(options, flag)? {
+        let admits_others = *differs && *source == SettingSource::Line && decides_admission(flag);
+        if admits_others || !is_usual && is_missed(options, flag)? {
             return Err(ExitError::new(format!(
                 "{} cannot act, since only the configuration file counts: set {} there, or leave it out",
                 settings.place_in(flag.name, source),

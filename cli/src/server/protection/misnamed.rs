@@ -3,14 +3,18 @@
 //! Files and environments hold many names that are not for etcd, so only these count: a name that is one small slip
 //! away from that of a protecting setting, and any key within a section for TLS.
 
-use super::is_missed;
+use super::{decides_admission, is_missed};
 use crate::server::file::IdleKey;
-use crate::server::flags::{CLIENTS, FILE_ONLY, Flag, Kind, Options, PEERS, flags};
+use crate::server::flags::{CLIENT_NAMES, CLIENTS, FILE_ONLY, Flag, Kind, Options, PEERS, flags};
 use crate::server::values::{is_blank, switch};
 use keel_tools::exit::ExitError;
 
 /// The sections of a file that hold nothing but TLS.
 const TLS_SECTIONS: [&str; 4] = [CLIENTS, PEERS, "ClientTLSInfo", "PeerTLSInfo"];
+
+/// Names that no flag has, and that people expect from those of the peers' flags, or from Kubernetes.
+const EXPECTED_NAMES: [(&str, &str); 2] =
+    [("client-cert-allowed-cn", CLIENT_NAMES), ("client-ca-file", flag!("trusted-ca-file"))];
 
 /// How a name differs from the right one, the likeliest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,10 +40,12 @@ pub(super) fn refuse(options: &Options) -> Result<(), ExitError> {
         // A client's ETCD_CLIENT_CERT, which has a path, is no attempt at ETCD_CLIENT_CERT_AUTH.
         let fits = flag.kind != Kind::Switch || switch(&value).is_some();
         if fits && asks_for_change(flag, &value) && is_missed(options, flag)? {
-            return Err(ExitError::new(format!(
-                "the variable {name:?} would be ignored: rename it to {}, or unset it",
-                flag.variable()
-            )));
+            let remedy = match flag.name {
+                CLIENT_NAMES => format!("write it as {CLIENT_NAMES} in a configuration file"),
+                _ => format!("rename it to {}", flag.variable()),
+            };
+            let line = format!("the variable {name:?} would be ignored: {remedy}, or unset it");
+            return Err(ExitError::new(line));
         }
     }
     Ok(())
@@ -55,22 +61,41 @@ fn fault_of_key(options: &Options, key: &IdleKey) -> Result<Option<String>, Exit
         return Ok(None);
     }
     let text = key.text.as_deref();
-    let Some(flag) = meant_by_key(keys) else {
+    let meant = meant_by_key(keys);
+    if meant.is_empty() {
         // Programs that write all of etcd's structure leave many fields at zero.
         let is_zero = text.is_some_and(|text| switch(text) == Some(false));
         let why = "would be ignored, and may be meant to protect a port: correct it, or remove it";
         return Ok((is_in_tls_section && !is_zero).then(|| why.into()));
-    };
-    if !text.is_none_or(|text| asks_for_change(flag, text)) || !is_missed(options, flag)? {
-        return Ok(None);
     }
+    let Some(flag) = first_missed(options, &meant, text)? else { return Ok(None) };
     Ok(Some(match (key.is_known, flag.name) {
         (true, _) => {
-            "would be ignored: write each section once, in the file's first document".into()
+            "would be ignored: write each key and section once, in the first document".into()
         }
         (_, "config-file") => "would be ignored: a file cannot name another one".into(),
         _ => format!("would be ignored: write it as {}, or remove it", flag.keys().join(".")),
     }))
+}
+
+/// A key that has lost its indentation may be of either port. It is surely not of one that has no certificate.
+fn first_missed(
+    options: &Options,
+    meant: &[&'static Flag],
+    text: Option<&str>,
+) -> Result<Option<&'static Flag>, ExitError> {
+    let has_certificate = |flag: &Flag| match flag.keys()[0] {
+        CLIENTS => options.cert_file.is_some(),
+        PEERS => options.peer_cert_file.is_some(),
+        _ => false,
+    };
+    let others = meant.iter().skip(1).filter(|flag| has_certificate(flag));
+    for flag in meant.first().into_iter().chain(others) {
+        if text.is_none_or(|text| asks_for_change(flag, text)) && is_missed(options, flag)? {
+            return Ok(Some(flag));
+        }
+    }
+    Ok(None)
 }
 
 fn asks_for_change(flag: &Flag, text: &str) -> bool {
@@ -84,15 +109,20 @@ fn asks_for_change(flag: &Flag, text: &str) -> bool {
 fn meant_by_variable(name: &str) -> Option<&'static Flag> {
     let words = words(name);
     let (prefix, words) = words.split_first()?;
-    // Other prefixes, such as ETCDCTL, are those of other programs.
-    let name = (prefix == "etcd").then(|| words.join("-"))?;
-    let slips = flags().filter_map(|flag| Some((slip(&name, flag.name, flag)?, flag)));
+    // Other prefixes, such as ETCDCTL, are those of other programs. Kubernetes adds variables for each Service.
+    if prefix != "etcd" || words.iter().any(|word| word == "port" || word == "service") {
+        return None;
+    }
+    let name = words.join("-");
+    let slips =
+        flags().chain(FILE_ONLY).filter_map(|flag| Some((slip_of_flag(&name, flag)?, flag)));
     slips.min_by_key(|(slip, _)| *slip).map(|(_, flag)| flag)
 }
 
-/// A key may be written by its flag's name, by its own in another section, or with dots for its sections.
-fn meant_by_key(keys: &[String]) -> Option<&'static Flag> {
-    let (key, sections) = keys.split_last()?;
+/// A key may be written by its flag's name, by its own in another section, or with dots for its sections. Returns all
+/// flags that it is equally near, the likeliest first.
+fn meant_by_key(keys: &[String]) -> Vec<&'static Flag> {
+    let Some((key, sections)) = keys.split_last() else { return Vec::new() };
     let section = sections.first().map(|section| squeezed(section)).unwrap_or_default();
     let is_of_other_port = |flag: &Flag| match flag.name.starts_with("peer-") {
         true => section.starts_with("client"),
@@ -104,20 +134,27 @@ fn meant_by_key(keys: &[String]) -> Option<&'static Flag> {
     let rank = |flag: &Flag| {
         let right = flag.keys();
         let whole = (squeezed(&keys.concat()) == squeezed(&right.concat())).then_some(Slip::Form);
-        let slips = [whole, slip(key, flag.name, flag), slip(key, right.last()?, flag)];
+        let slips = [whole, slip_of_flag(key, flag), slip(key, right.last()?, flag)];
         slips.into_iter().zip(0..).filter_map(|(slip, order)| Some((slip?, order))).min()
     };
     let candidates = flags().chain(FILE_ONLY).filter(|flag| !is_of_other_port(flag));
-    let ranked = candidates.filter_map(|flag| Some((rank(flag)?, flag)));
-    ranked.min_by_key(|(rank, _)| *rank).map(|(_, flag)| flag)
+    let mut ranked = Vec::from_iter(candidates.filter_map(|flag| Some((rank(flag)?, flag))));
+    ranked.sort_by_key(|(rank, _)| *rank);
+    let nearest = ranked.chunk_by(|((one, _), _), ((other, _), _)| one == other).next();
+    nearest.into_iter().flatten().map(|(_, flag)| *flag).collect()
+}
+
+/// How a name differs from that of a flag, or from one that people expect for it.
+fn slip_of_flag(written: &str, flag: &Flag) -> Option<Slip> {
+    let by_name = slip(written, flag.name, flag);
+    let expected = EXPECTED_NAMES.iter().find(|(_, meant)| *meant == flag.name);
+    by_name.into_iter().chain(expected.and_then(|(name, _)| slip(written, name, flag))).min()
 }
 
 /// How a name differs from one that is right for a flag, if it is near enough to be meant as that.
 fn slip(written: &str, right: &str, flag: &Flag) -> Option<Slip> {
     // The names of the flags that decide who gets in are long, and hard to remember.
-    let parts = ["cert-auth", "trusted-ca", "allowed-", "crl-"];
-    let decides_admission = parts.iter().any(|part| flag.name.contains(part));
-    let by_word = decides_admission && is_one_word_off(&words(written), &words(right));
+    let by_word = decides_admission(flag) && is_one_word_off(&words(written), &words(right));
     [letters(written, right), by_word.then_some(Slip::OneWord)].into_iter().flatten().min()
 }
 
@@ -127,7 +164,7 @@ fn letters(written: &str, right: &str) -> Option<Slip> {
     match (strsim::osa_distance(&squeezed(written), &right), right.len()) {
         (0, _) => Some(Slip::Form),
         (1, 6..) => Some(Slip::OneLetter),
-        (2, 12..) => Some(Slip::TwoLetters),
+        (2, 13..) => Some(Slip::TwoLetters),
         _ => None,
     }
 }

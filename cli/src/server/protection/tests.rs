@@ -118,6 +118,11 @@ fn only_a_new_member_needs_to_know_its_cluster() {
         ("ETCD_AUTOPILOT_PEERS=", "ETCD_AUTOPILOT_PEERS is empty"),
         ("--shadow-of=", "--shadow-of is empty"),
         ("--shadow-cacert=a", "--shadow-cacert cannot act without --shadow-of"),
+        (
+            "--discovery-token=t --discovery-endpoints=http://a:1 --discovery-cacert=a",
+            "the flags for TLS to http://a:1 cannot act",
+        ),
+        ("--discovery-token=t --discovery-endpoints=a:1 --discovery-cacert=a", ""),
         ("--discovery-srv-name=a", "cannot act without --discovery-srv"),
         (&format!("{AUTOPILOT} --autopilot-restore-from="), "to start without that backup"),
         ("ETCD_INITIAL_CLUSTR=a=http://a:1", "rename it to ETCD_INITIAL_CLUSTER,"),
@@ -184,6 +189,18 @@ fn a_key_that_was_meant_to_protect_is_refused_with_its_line() {
             ("file: wal_dir: /a", "as wal-dir,"),
             ("file: archive-url: file:///a\narchive-recipient: a", "as archive-recipients,"),
             (&with("peer-transport-security: {auto-tls: true}"), "line 3: peer-transport-secu"),
+            (
+                "file: listen-metrics-urls: https://127.0.0.1:1\n\
+                 client-transport-security: {cert-file: c, key-file: k, trusted-ca-file: a}\n\
+                 peer-transport-security: {cert-file: c, key-file: k}\ntrusted-ca-file: a",
+                "line 4: trusted-ca-file would be ignored: write it as peer-transport-security.",
+            ),
+            (
+                &with("  trusted-ca-file: a\n  trusted-ca-file:"),
+                "line 5: peer-transport-security.t",
+            ),
+            (&with("  client-cert-auth: true\n  <<: {client-cert-auth: false}"), "line 5"),
+            (&with("unused: &x {peer-trusted-ca-file: a}"), "line 5: unused.peer-trusted-ca-file"),
             (&with("---\npeer-crl-file: a"), "line 6: peer-crl-file would be ignored: write each"),
         ],
     );
@@ -224,6 +241,9 @@ fn a_variable_is_refused_only_if_it_nearly_names_a_protection() {
             ("ETCD_PEER_CERT_AUTH=true", "to ETCD_PEER_CLIENT_CERT_AUTH,"),
             ("ETCD_CLIENT_TRUSTED_CA_FILE=a", "to ETCD_TRUSTED_CA_FILE,"),
             ("ETCD_PEER_ALLOWED_CN=a", "to ETCD_PEER_CERT_ALLOWED_CN,"),
+            ("ETCD_CLIENT_CA_FILE=a", "to ETCD_TRUSTED_CA_FILE,"),
+            ("ETCD_CLIENT_CERT_ALLOWED_CN=a", "allowed-cn in a configuration file"),
+            ("ETCD_DISCOVERY_PORT=tcp://a:1 ETCD_DISCOVERY_URL=http://a:1", ""),
             ("ETCD_DATADIR=/a --data-dir=/a", ""),
             ("ETCD_PEER_CERT_AUTH=false ETCD_CA_FILE= ETCD_CLIENT_CERT=/a", ""),
             ("ETCD_SNAPSHOT_CONT=5 ETCD_PROXY=off ETCD_ENABLE_V2=true ETCD_VERSION=3", ""),
@@ -250,6 +270,9 @@ fn a_file_must_not_overrule_a_protection_that_it_lacks() {
                 &format!("ETCD_PEER_TRUSTED_CA_FILE=a {PEER_FILE}"),
                 "ETCD_PEER_TRUSTED_CA_FILE cannot",
             ),
+            ("--archive-recipients= file: archive-url: file:///a", "--archive-recipients cannot"),
+            (&format!("--peer-trusted-ca-file=b {PEER_FILE}  trusted-ca-file: a"), "cannot act"),
+            (&format!("--peer-trusted-ca-file=a {PEER_FILE}  trusted-ca-file: a"), ""),
             ("--data-dir=/a file: ", "--data-dir cannot act"),
             (&format!("ETCD_PEER_CERT_FILE=a {PEER_FILE}"), ""),
             (

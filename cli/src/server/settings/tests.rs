@@ -1,6 +1,7 @@
 //! Command lines and variables, and the settings that they give.
 
 use super::*;
+use crate::server::config::CheckedConfig;
 use crate::server::flags::Options;
 use std::os::unix::ffi::OsStrExt;
 
@@ -46,7 +47,7 @@ fn a_path_keeps_its_bytes_and_any_other_value_must_be_text() {
     let variable = ("ETCD_WAL_DIR".into(), latin1(b""));
     let read = Settings::read([latin1(b"--data-dir=")], [variable]);
     let Ok(Invocation::Serve(settings)) = read else { panic!("{read:?}") };
-    let options = Options::of(&settings).expect("they are paths");
+    let options = CheckedConfig::of(&settings).expect("they are paths").options;
     assert_eq!(options.data_dir(), latin1(b""));
     assert_eq!(options.wal_dir, Some(latin1(b"").into()));
     let refused = Settings::read([latin1(b"--name=")], []).expect_err("it is no text");
@@ -62,6 +63,9 @@ fn a_key_in_the_place_of_its_file_is_not_shown() {
     ] {
         let line = read(&[], &[variable]).expect_err(variable.0).line;
         assert!(line.starts_with(variable.0) && !line.contains("secret"), "{line}");
+    }
+    for arg in ["--config-file=name: a\npassword: secret", "-----BEGIN PRIVATE KEY-----secret"] {
+        assert!(!read(&[arg], &[]).expect_err(arg).line.contains("secret"), "{arg}");
     }
     let settings = read(&["--discovery-password=secret"], &[]).expect("ok");
     assert!(!format!("{settings:?}").contains("secret"));
