@@ -87,8 +87,9 @@ mod tests {
 
     #[test]
     fn a_run_has_no_token_and_the_mark_of_the_log() {
+        type Fields<'a> = &'a [&'a [u8]];
         let put: &[u8] = b"\x22\x10\x12\x0e";
-        let cases: [(&str, &[&[u8]], &[&[u8]]); 6] = [
+        let cases: [(&str, Fields, Fields); 6] = [
             ("a login", &[HEADER, WHOLE], &[HEADER, BLANKED]),
             ("a void login", &[HEADER, WHOLE, VOID], &[HEADER, BLANKED, VOID]),
             ("an id before it", &[b"\x08\xff\x01", WHOLE], &[b"\x08\xff\x01", BLANKED]),
