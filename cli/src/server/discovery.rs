@@ -54,12 +54,12 @@ pub(super) fn find_members(options: &mut Options) -> Result<bool, ExitError> {
 /// directories. A directory that cannot be read proves nothing, so that is an error.
 pub(super) fn has_begun(options: &Options) -> Result<bool, ExitError> {
     let member = options.data_dir().join("member");
-    let dirs = match &options.wal_dir {
-        None => vec![member.join("log"), member.join("wal")],
-        Some(dir) => vec![dir.clone()],
+    let (flag, dirs) = match &options.wal_dir {
+        None => (flag!("data-dir"), vec![member.join("log"), member.join("wal")]),
+        Some(dir) => (flag!("wal-dir"), vec![dir.clone()]),
     };
     for dir in dirs {
-        let unreadable = |error| format!("cannot read {}: {error}", dir.display());
+        let unreadable = |error| format!("--{flag}: cannot read {}: {error}", dir.display());
         if has_log(&dir).map_err(unreadable)? {
             return Ok(true);
         }
@@ -114,6 +114,9 @@ mod tests {
         std::os::unix::fs::symlink("member", dir.path().join("member")).expect("there is room");
         let args = [format!("--data-dir={}", dir.path().display())];
         let options = Options::of(&Settings::of_line(&args)).expect("they are valid");
-        assert!(has_begun(&options).is_err_and(|error| error.line.starts_with("cannot read ")));
+        assert!(
+            has_begun(&options)
+                .is_err_and(|error| error.line.starts_with("--data-dir: cannot read "))
+        );
     }
 }
