@@ -211,7 +211,7 @@ impl InputRecorder for GrowingRecording {
         let bytes = match self.random.happens(2) {
             _ if self.has_ended => return,
             true => node.view().kv.usage().in_use.cast_unsigned(),
-            false => self.random.below(self.context.knobs.value_size / 4),
+            false => self.random.below((self.context.knobs.value_size / 4).max(1)),
         };
         let mut device = self.machine.device.borrow_mut();
         device.recorded_bytes += bytes.min(device.free_bytes());
