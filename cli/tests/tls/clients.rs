@@ -45,6 +45,8 @@ fn a_file_demands_certificates_through_a_merge_or_in_capitals() {
         let settings = [
             format!("data-dir: {}", data.display()),
             format!("listen-peer-urls: http://{peer}"),
+            format!("initial-advertise-peer-urls: http://{peer}"),
+            format!("initial-cluster: default=http://{peer}"),
             format!("listen-client-urls: http://{client},https://{secure}"),
             format!("advertise-client-urls: https://{secure}"),
             format!("shared: &tls {{trusted-ca-file: &authority {trusted}}}"),

@@ -47,6 +47,7 @@ const REFUSED: &[&str] = &[
     "flag provided but not defined: -peer-election-timeout",
     // Invalid values under keys that only keel reads.
     "experimental-",
+    "raft-read-timeout: invalid value",
     "unknown --wal-commit",
     // What is YAML only to Go's parser: the escape `\'`, a tab that indents a line within brackets, and its line ends.
     "found unknown escape character",
