@@ -1,7 +1,7 @@
 //! The flight recorder of a server under load: its recording replays to the same state and stays
 //! within its size, and a failure of its disk does not affect clients.
 
-use keel_core::recording::{RecordedEvent, Replay};
+use keel_core::node::recording::{RecordedEvent, Replay};
 use keel_core::{Input, Mark, Output};
 use keel_load::http2::{Conn, ConnectionEvent};
 use keel_sim::picture::{Incident, IncidentOptions};

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use keel_core::command::{Compare, Op, Operand, Put, Range, Relation, Txn};
-use keel_core::mvcc::{Compaction, Store};
+use keel_core::store::mvcc::{Compaction, Store};
 use keel_core::{Keys, LeaseId};
 use std::hint::black_box;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! The speed of the lessor with 100,000 leases. Prints the results; run with `cargo bench`.
 
-use keel_core::lease::Lessor;
-use keel_core::types::{Instant, LeaseId};
+use keel_core::store::lease::Lessor;
+use keel_core::{Instant, LeaseId};
 use std::time::Duration;
 
 const LEASES: i64 = 100_000;

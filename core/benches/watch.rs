@@ -6,11 +6,10 @@
 mod store;
 
 use bytes::Bytes;
-use keel_core::types::Instant;
 use keel_core::watch::{
     Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit, WatchResponse,
 };
-use keel_core::{Batch, Keys};
+use keel_core::{Batch, Instant, Keys};
 use std::sync::Arc;
 use std::time::Duration;
 use store::Store;

@@ -1,9 +1,9 @@
 //! Functions of released versions that have a successor.
 
-use crate::autopilot::DesiredMembership;
+use crate::node::recording::{RecordingWriter, Writer};
 use crate::node::with_desired_membership;
-use crate::recording::{RecordingWriter, Writer};
 use crate::storage::planner::Recovered;
+use crate::store::DesiredMembership;
 use crate::watch::{Delivery, Hub, Outgoing};
 use crate::{Boot, Config, Entry, Instant, Node, Resources};
 use alloc::vec::Vec;

@@ -30,81 +30,46 @@ extern crate std;
 #[macro_use]
 pub mod mutant;
 
-pub mod archive;
-pub mod auth;
-pub mod autopilot;
-mod budget;
-mod code;
+// The rooms. Each imports only those before it.
+#[macro_use]
+pub mod basics;
+
 pub mod command;
-mod compat;
-pub mod entry;
-mod health;
-pub mod input;
-pub mod lease;
-pub mod limits;
-pub mod members;
-pub mod mvcc;
-pub mod node;
-pub mod note;
-pub mod output;
-mod paged;
+
+pub mod report;
+
 pub mod raft;
-pub mod recording;
-pub mod rng;
-pub mod rollback;
-#[doc(hidden)]
-pub mod shadow;
-#[doc(hidden)]
-pub mod startup;
-pub mod steps;
-mod storage;
-pub mod types;
-mod varint;
-pub mod view;
+
+pub mod store;
+
+pub mod storage;
+
+pub mod node;
+
 pub mod watch;
 
-pub use budget::Resources;
-pub use command::{Command, Event, Keys, Record, Refusal, Reply};
-pub use entry::{Entry, HardState, Payload, Proposal, RawEntry, Write};
-pub use health::{HealthCause, MemberHealth};
-pub use input::{Input, Order};
-pub use node::{Boot, Config, Node, Status};
-pub use note::Note;
-pub use output::{Batch, Output};
+pub mod rollback;
+
+pub mod archive;
+
 #[doc(hidden)]
-pub use storage::disk_budget;
+pub mod membership;
+
+mod compat;
+
+pub use basics::{Index, Instant, LeaseId, Mark, NodeId, Revision, Term, Ticket, limits};
+pub use command::{
+    Command, Entry, EntryKind, Event, HardState, Keys, Payload, Proposal, RawEntry, Record,
+    Refusal, Write,
+};
+pub use node::{Boot, Config, Input, Node, Order, Output, Status};
+pub use raft::{Resources, SpillBatch};
+pub use report::{HealthCause, MemberHealth, Note};
 pub use storage::planner::{Plan, Planner};
-pub use storage::spill::SpillBatch;
-pub use storage::{disk, planner, state, wal};
-pub use types::{Index, Instant, LeaseId, Mark, NodeId, Revision, Term, Ticket};
-pub use view::View;
+pub use store::{Batch, Checkpoint, Reply, Restored, View};
 
-/// The released names of [`rollback`].
-#[deprecated(note = "use `rollback`")]
-pub mod way_back {
-    pub use crate::rollback::{
-        CatchUp, EtcdFile, EtcdFilesEnd, EtcdLog, EtcdOp, EtcdRecord,
-        RollbackOptions as WayBackOptions, RollbackPlanner as WayBackPlanner, catch_up, opening,
-    };
+/// The members of a cluster.
+pub mod members {
+    pub use crate::command::Member;
+    pub use crate::store::{Cluster, DesiredMembership};
 }
-
-/// A program written against a released version compiles with this one and prints the same.
-#[cfg(doctest)]
-#[doc = concat!(
-    "```standalone_crate\n",
-    include_str!("../tests/released/program.rs"),
-    r#"
-// Takes the place of the standard one above.
-#[macro_export]
-macro_rules! println { ($($words:tt)*) => { compare(format!($($words)*)) } }
-
-fn compare(line: String) {
-    use std::sync::atomic::{AtomicUsize, Ordering};
-    static PRINTED: AtomicUsize = AtomicUsize::new(0);
-    let printed = std::fs::read_to_string("tests/released/program.txt").expect("it is there");
-    let nth = PRINTED.fetch_add(1, Ordering::Relaxed);
-    assert_eq!(printed.lines().nth(nth), Some(line.as_str()));
-}
-```"#
-)]
-struct Released;

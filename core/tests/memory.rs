@@ -2,18 +2,19 @@
 
 use allocation_counter::{measure, opt_out};
 use bytes::Bytes;
+use keel_core::basics::Rng;
 use keel_core::command::{Delete, Put};
-use keel_core::disk::{File, Lane};
-use keel_core::disk_budget::FreeSpace;
-use keel_core::lease::Lessor;
-use keel_core::mvcc::{Chunk, Compaction, Import, RestoredStore, Store};
-use keel_core::node::{Restored, idle_config, still, still_for_check};
+use keel_core::node::{idle_config, still, still_for_check};
 use keel_core::raft::{Body, Configuration, Message};
-use keel_core::rng::Rng;
-use keel_core::state::{Checkpoint, LeaseRecord, StateEncoder};
+use keel_core::storage::disk::{File, Lane};
+use keel_core::storage::disk_budget::FreeSpace;
+use keel_core::storage::state::StateEncoder;
+use keel_core::store::lease::{LeaseRecord, Lessor};
+use keel_core::store::mvcc::{Chunk, Compaction, Import, RestoredStore, Store};
 use keel_core::{
-    Boot, Command, Entry, HardState, Index, Input, Instant, Keys, LeaseId, Mark, Node, NodeId,
-    Output, Payload, Planner, Proposal, RawEntry, Resources, SpillBatch, Term, Ticket, Write,
+    Boot, Checkpoint, Command, Entry, HardState, Index, Input, Instant, Keys, LeaseId, Mark, Node,
+    NodeId, Output, Payload, Planner, Proposal, RawEntry, Resources, Restored, SpillBatch, Term,
+    Ticket, Write,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -345,8 +346,8 @@ fn a_follower_takes_no_entries_while_its_disk_space_is_freed() {
     for (free, takes) in [(0, false), (u64::MAX, true)] {
         let free = FreeSpace::shared(free).with_unlinked([(File::State(1), 1 << 30)]);
         let view = follower.node.view();
-        for input in planner.review_space(Instant(0), free, &view, Default::default()) {
-            follower.step(input);
+        for event in planner.review_space(Instant(0), free, &view, Default::default()) {
+            follower.step(event.into());
         }
         assert_eq!(follower.node.proposal_allowance() > 0, takes);
         let entries = vec![put_entry(Index(2), "k".into())];

@@ -23,14 +23,13 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use glommio::io::BufferedFile;
-use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::storage::disk::{DiskOp, File, Lane};
 use keel_host::disk::{Completion, DiskFailure, LogFiles, LogLane, after_a_failure};
 use std::cell::Cell;
-use std::fs;
-use std::io;
 use std::os::fd::{FromRawFd, IntoRawFd};
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
+use std::{fs, io};
 use tokio::sync::mpsc;
 
 /// The operations of a plan, or the error that has already occurred.

@@ -1,10 +1,10 @@
 //! Recordings contain everything that a replay needs.
 
 use keel_core::members::{Cluster, Member};
-use keel_core::node::{AutoCompaction, Boot, Config};
-use keel_core::recording::{
+use keel_core::node::recording::{
     CODE_VERSION, FrameWriter, RecordingHeader, RecordingKind, RecordingWriter, Writer,
 };
+use keel_core::node::{AutoCompaction, Boot, Config};
 use keel_core::{Input, Instant, Node, NodeId, Resources, Ticket};
 use keel_sim::nemesis::draw;
 use keel_sim::picture::{Incident, IncidentOptions};
@@ -12,11 +12,10 @@ use keel_sim::plan::Level;
 use keel_sim::recording::{Recording, ReplayEnd, ReplayedMember, Until, replay_recording};
 use keel_sim::walk_recorded;
 use keel_wire::messages::bootstrap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 /// Whole clusters with faults: elections, crashes, leases, compactions and snapshots.
 #[test]

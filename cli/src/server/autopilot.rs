@@ -13,7 +13,7 @@ use super::flags::{FlagText, Options, flag};
 use super::settings::Settings;
 use archive::StoredBackups;
 use desired_peers::DesiredPeers;
-use keel_core::autopilot::{Deployment, Peers};
+use keel_core::membership::autopilot::{Deployment, Peers};
 use keel_host::Logger;
 use keel_server::Config;
 use keel_server::config::{AutopilotConfig, StartupLine};

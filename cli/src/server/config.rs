@@ -11,7 +11,7 @@ use super::{archive, authentication, autopilot, protection, runtime, shadow};
 use keel_core::NodeId;
 use keel_core::limits::{LEADER_PRIORITY_DEFAULT, LEADER_PRIORITY_MAX};
 use keel_core::members::Cluster;
-use keel_core::planner::FileOptions;
+use keel_core::storage::planner::FileOptions;
 use keel_host::tls::authorities;
 use keel_server::api::{Access, CLUSTER_VERSION};
 use keel_server::config::{

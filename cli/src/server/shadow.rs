@@ -6,7 +6,7 @@
 //!   record   what outlasts the process
 //! ```
 //!
-//! The rules are in [`keel_core::shadow`].
+//! The rules are in [`keel_core::membership::shadow`].
 
 mod compare;
 mod enroll;
@@ -18,7 +18,7 @@ pub(super) mod voters;
 
 use super::discovery::has_begun;
 use super::flags::{FlagText, Options};
-use keel_core::shadow::ClientAccess;
+use keel_core::membership::shadow::ClientAccess;
 use keel_host::{Failure, Logger};
 use keel_server::Config;
 use keel_server::api::shadow::Shadow;

@@ -3,7 +3,7 @@
 use super::common::{Common, exactly_one};
 use super::report::{Report, ReportFormat};
 use super::source::{SMALLEST, Source, database_of, size_of};
-use keel_core::mvcc;
+use keel_core::store::mvcc;
 use keel_storage::offline::{lock, map_open};
 use keel_storage::portable::{private_file, sync_dir};
 use keel_tools::exit::ExitError;

@@ -1,10 +1,9 @@
 //! Reads a data directory as a server does at its start, with [`keel_host::reader`].
 
-use keel_core::disk::Damage;
 use keel_core::node::{idle_config, still};
-use keel_core::planner::Recovered;
-use keel_core::state::Checkpoint;
-use keel_core::{Boot, HardState, NodeId, RawEntry};
+use keel_core::storage::disk::Damage;
+use keel_core::storage::planner::Recovered;
+use keel_core::{Boot, Checkpoint, HardState, NodeId, RawEntry};
 use keel_host::Logger;
 use keel_host::reader::{EtcdCopy, Reconciled};
 use keel_storage::offline::StoppedDataDir;

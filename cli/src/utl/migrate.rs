@@ -156,7 +156,7 @@ fn stored(version: Version) -> Option<String> {
 fn current(bytes: &[u8]) -> Result<Option<Version>, ExitError> {
     let backend = Backend::open(bytes)?;
     if let Some(version) = backend.storage_version()? {
-        return Ok(keel_core::members::minor(&version));
+        return Ok(keel_core::store::minor(&version));
     }
     let term = backend.term()?;
     Ok((term.0 > 0).then_some(OLDEST))

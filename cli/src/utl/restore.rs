@@ -6,7 +6,7 @@ use super::new_member::NewMember;
 use super::source::Source;
 use bytes::Bytes;
 use indicatif::ProgressBar;
-use keel_core::state::Checkpoint;
+use keel_core::Checkpoint;
 use keel_storage::offline::NewDataDir;
 use keel_tools::database_file::{ObservedSpill, check_version, compare_hash};
 use keel_tools::exit::ExitError;

@@ -4,7 +4,7 @@ use super::common::may_exist;
 use super::database::write;
 use super::directory::MemberData;
 use super::source::contents;
-use keel_core::members::minor;
+use keel_core::store::minor;
 use keel_core::{HardState, Index, RawEntry};
 use keel_host::Logger;
 use keel_storage::portable::{create_private_dir, private_file, sync_dir};

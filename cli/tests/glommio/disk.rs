@@ -2,7 +2,7 @@
 //! batches bypass the page cache.
 
 use bytes::Bytes;
-use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::storage::disk::{DiskOp, File, Lane};
 use keel_host::disk::CommitMethod;
 use keel_runtime_glommio::ring_lane;
 use keel_storage::DataDir;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use keel_core::archive::{
     CheckpointFolder, Heartbeat, RunName, TimelineFork, decode_run, encode_run,
 };
-use keel_core::wal::LoggedEntry;
+use keel_core::storage::wal::LoggedEntry;
 use keel_storage::compression::{decompress, decompress_run};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::server::Server;

@@ -1,11 +1,10 @@
 //! Files to work on, all made from one snapshot of etcd 3.7.3 (`etcd.db`).
 
 use bytes::Bytes;
-use keel_core::entry::EntryKind;
 use keel_core::members::Cluster;
 use keel_core::node::reborn;
-use keel_core::planner::FileOptions;
-use keel_core::{HardState, Index, RawEntry};
+use keel_core::storage::planner::FileOptions;
+use keel_core::{EntryKind, HardState, Index, RawEntry};
 use keel_storage::offline::NewDataDir;
 use keel_testing::files;
 use keel_wire::files::bbolt::Backend;

@@ -6,7 +6,7 @@ use crate::{fixtures, with_dir};
 use bytes::Bytes;
 use keel_core::NodeId;
 use keel_core::node::idle_config;
-use keel_core::planner::FileOptions;
+use keel_core::storage::planner::FileOptions;
 use keel_storage::EtcdDir;
 use keel_storage::offline::NewDataDir;
 use keel_testing::tool::etcdutl;

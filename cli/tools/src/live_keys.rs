@@ -2,7 +2,7 @@
 
 use crate::exit::ExitError;
 use keel_core::command::Range;
-use keel_core::mvcc::KvView;
+use keel_core::store::mvcc::KvView;
 use keel_core::{Keys, Refusal};
 
 /// The keys that exist at a revision, in order, read page by page.

@@ -13,7 +13,7 @@
 
 use super::ArchiveFormat;
 use super::names::{CheckpointFolder, CheckpointSize, RunMark, numbers};
-use crate::types::Index;
+use crate::basics::Index;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;

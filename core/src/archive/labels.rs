@@ -3,8 +3,8 @@
 //! neither the right to read nor a secret key.
 
 use super::cluster_folder;
-use crate::members::Cluster;
-use crate::types::NodeId;
+use crate::basics::NodeId;
+use crate::store::Cluster;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString};

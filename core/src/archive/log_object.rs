@@ -4,10 +4,10 @@ pub(super) mod login;
 pub(super) mod merge;
 
 use super::names::{RunMark, RunName};
-use crate::entry::{EntryKind, RawEntry};
+use crate::basics::{Index, Term};
+use crate::command::{EntryKind, RawEntry};
 use crate::storage::state::codec::FieldReader;
 use crate::storage::wal::{LoggedEntry, checksum};
-use crate::types::{Index, Term};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cmp::Reverse;

@@ -1,9 +1,9 @@
 //! The manifest of an archived checkpoint: it is written after all pieces of the snapshot.
 
 use super::{ArchiveFormat, CheckpointObject, SnapshotInfo};
+use crate::basics::{Index, Term};
 use crate::storage::state::codec::FieldReader;
 use crate::storage::wal::checksum;
-use crate::types::{Index, Term};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -62,7 +62,7 @@ pub use sweep::ArchiveSweep;
 pub use timeline::fork::TimelineFork;
 pub use timeline::survey::{EntryGap, TimelineSurvey, entry_gaps};
 
-use crate::types::{Index, Term};
+use crate::basics::{Index, Term};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -2,7 +2,7 @@
 //! covers. Numbers are hexadecimal; those that come first in a name have a fixed width, so that names
 //! sort like numbers.
 
-use crate::types::{Index, NodeId, Term};
+use crate::basics::{Index, NodeId, Term};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;

@@ -4,7 +4,7 @@
 use super::names::HEARTBEATS;
 use super::planner::ArchiveOptions;
 use super::{ArchiveTask, TaskResult};
-use crate::types::Instant;
+use crate::basics::Instant;
 use alloc::string::String;
 use alloc::vec::Vec;
 

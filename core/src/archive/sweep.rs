@@ -12,12 +12,11 @@ use super::names::{
 use super::requests::{list, list_after};
 use super::timeline::fork::TimelineFork;
 use super::{ArchiveTask, TaskResult};
-use crate::types::Index;
+use crate::basics::Index;
 use alloc::boxed::Box;
-use alloc::format;
 use alloc::string::{String, ToString};
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 
 /// The most objects in one request.
 const DELETED_MAX: usize = 1000;

@@ -4,9 +4,9 @@ use super::{
     ArchiveFormat, ArchiveManifest, CheckpointFolder, CheckpointObject, Heartbeat, RunName,
     SnapshotInfo, Timeline, decode_run, encode_run, run_before, run_with,
 };
-use crate::entry::{EntryKind, RawEntry};
+use crate::basics::{Index, NodeId, Term};
+use crate::command::{EntryKind, RawEntry};
 use crate::storage::wal::LoggedEntry;
-use crate::types::{Index, NodeId, Term};
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -3,15 +3,14 @@
 use super::Node;
 use super::lease_waiters::LinearizableRequest;
 use super::long_work::LongRequest;
-use super::quota;
 use super::reads::{Purpose, ReadWaiter};
-use crate::auth::{Request, Use};
-use crate::command::{Command, Refusal, Reply};
-use crate::entry::{Payload, Proposal};
-use crate::input::{Input, Order};
-use crate::limits::{APPLY_LAG_MAX, ENTRY_BYTES_MAX, NAME_BYTES_MAX, SMALL_REQUEST_KEYS};
+use crate::basics::limits::{APPLY_LAG_MAX, ENTRY_BYTES_MAX, NAME_BYTES_MAX, SMALL_REQUEST_KEYS};
+use crate::basics::{LeaseId, NodeId, Term, Ticket};
+use crate::command::{self, Command, Payload, Proposal, Refusal};
+use crate::node::{Input, Order};
 use crate::raft::{Body, ChangeStep, Message};
-use crate::types::{LeaseId, NodeId, Term, Ticket};
+use crate::store::Reply;
+use crate::store::auth::{Request, Use};
 use alloc::vec::Vec;
 
 impl Node {
@@ -97,11 +96,11 @@ impl Node {
             self.send_reply(ticket, Err(Refusal::TooLarge));
             return;
         }
-        if self.quorum_lacks_disk_space() && quota::adds_data(&proposal.command) {
+        if self.quorum_lacks_disk_space() && command::adds_data(&proposal.command) {
             self.send_reply(ticket, Err(Refusal::NoSpace));
             return;
         }
-        if self.lacks_space(quota::cost(&proposal.command))
+        if self.lacks_space(command::cost(&proposal.command))
             && !self.quota.uses_headroom(&proposal.command, &self.raft, &self.state)
         {
             self.raise_no_space(Some(ticket));

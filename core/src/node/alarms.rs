@@ -3,9 +3,8 @@
 use super::Node;
 use super::quota::SpaceCheck;
 use super::requests::InternalProposal;
-use crate::command::{AlarmAction, AlarmKind, Command};
-use crate::entry::Proposal;
-use crate::types::{NodeId, Ticket};
+use crate::basics::{NodeId, Ticket};
+use crate::command::{AlarmAction, AlarmKind, Command, Proposal};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 

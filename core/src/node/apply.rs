@@ -2,14 +2,13 @@
 
 use super::Node;
 use super::checkpoints::ChangedBytes;
-use super::quota;
-use crate::auth::{AuthReply, Request, SimpleToken, Token};
-use crate::command::{Command, Refusal, Reply};
-use crate::entry::{Entry, Payload, Proposal};
-use crate::limits::{APPLY_MAX, STEP_KEYS};
-use crate::note::{Note, Work};
-use crate::output::Output;
-use crate::types::{Term, Ticket};
+use crate::basics::limits::{APPLY_MAX, STEP_KEYS};
+use crate::basics::{Term, Ticket};
+use crate::command::{self, Command, Entry, Payload, Proposal, Refusal};
+use crate::node::Output;
+use crate::report::{Note, Work};
+use crate::store::Reply;
+use crate::store::auth::{AuthReply, Request, SimpleToken, Token};
 
 impl Node {
     /// Applies committed entries, until they have visited [`APPLY_MAX`] keys, the large ones have
@@ -157,7 +156,7 @@ impl Node {
             return Some(Err(refusal));
         }
         let lacked_space =
-            self.is_over_quota(quota::cost(command)) && !self.state.store().compacting();
+            self.is_over_quota(command::cost(command)) && !self.state.store().compacting();
         let reply = self.execute(proposal);
         if let Ok(reply) = &reply {
             self.on_executed(ticket, command, reply);

@@ -3,12 +3,11 @@
 use super::Node;
 use super::long_work::StateUse;
 use super::requests::InternalProposal;
-use crate::command::{Command, Reply};
-use crate::entry::{Entry, HardState};
-use crate::limits::{APPLY_MAX, COMPACT_MAX, SMALL_REQUEST_KEYS};
-use crate::note::Note;
-use crate::storage::state::Checkpoint;
-use crate::types::{Index, Mark, Ticket};
+use crate::basics::limits::{APPLY_MAX, COMPACT_MAX, SMALL_REQUEST_KEYS};
+use crate::basics::{Index, Mark, Ticket};
+use crate::command::{Command, Entry, HardState};
+use crate::report::Note;
+use crate::store::{Checkpoint, Reply};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -69,7 +68,7 @@ impl Node {
     }
 
     /// The same state, whose leases the caller copies in steps.
-    pub(crate) fn checkpoint_in_steps(&self) -> crate::steps::Steps<Arc<Checkpoint>> {
+    pub(crate) fn checkpoint_in_steps(&self) -> crate::basics::steps::Steps<Arc<Checkpoint>> {
         self.state.checkpoint(self.lineage(), self.raft.config().clone())
     }
 

@@ -2,10 +2,10 @@
 
 use super::Config;
 use super::links::PeerLinks;
+use crate::basics::{Instant, NodeId};
 use crate::command::Refusal;
-use crate::members::Cluster;
 use crate::raft::{Change, ChangeStep, Raft};
-use crate::types::{Instant, NodeId};
+use crate::store::Cluster;
 
 /// A learner can be promoted once its log reaches this many tenths of the leader's last index.
 const READY_TENTHS: u64 = 9;

@@ -7,10 +7,10 @@
 //!
 //! The autopilot's declaration travels in a change that leaves the members as they are.
 
-use crate::autopilot::DesiredMembership;
+use crate::basics::varint;
 use crate::raft::{Change, ChangeStep};
 use crate::storage::state::codec::{decode_desired_membership, encode_desired_membership};
-use crate::varint;
+use crate::store::DesiredMembership;
 use alloc::vec::Vec;
 use bytes::Bytes;
 

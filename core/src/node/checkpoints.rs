@@ -1,9 +1,8 @@
 //! Checkpoints: when the state is written to disk, and who waits until it is durable.
 
-use crate::budget::Budget;
+use crate::basics::{Index, Mark, Ticket};
 use crate::command::Event;
-use crate::raft::Raft;
-use crate::types::{Index, Mark, Ticket};
+use crate::raft::{Budget, Raft};
 use alloc::vec::Vec;
 
 /// The size of changes that wait for a checkpoint.
@@ -13,7 +12,7 @@ pub(crate) struct ChangedBytes {
     without_tombstones: usize,
 }
 
-crate::code::code!(struct ChangedBytes { all, without_tombstones });
+code!(struct ChangedBytes { all, without_tombstones });
 
 impl ChangedBytes {
     pub(super) fn of(events: &[Event]) -> ChangedBytes {
@@ -61,7 +60,7 @@ pub(super) struct CheckpointSchedule {
     lineage: Lineage,
 }
 
-crate::code::code!(struct CheckpointSchedule {
+code!(struct CheckpointSchedule {
     durable,
     applied_bytes,
     written_bytes,
@@ -86,7 +85,7 @@ struct Lineage {
     owed: Option<Index>,
 }
 
-crate::code::code!(struct Lineage { number, since, owed });
+code!(struct Lineage { number, since, owed });
 
 impl CheckpointSchedule {
     pub(super) fn new(durable: Index, is_disk_full: bool) -> CheckpointSchedule {

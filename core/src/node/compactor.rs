@@ -2,7 +2,7 @@
 //! a manual one does not postpone the next.
 
 use super::config::AutoCompaction;
-use crate::types::Instant;
+use crate::basics::Instant;
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
@@ -29,7 +29,7 @@ pub(super) struct Compactor {
     expired: Option<i64>,
 }
 
-crate::code::code!(struct Compactor { mode, window, next, succeeded, compacted, started, expired });
+code!(struct Compactor { mode, window, next, succeeded, compacted, started, expired });
 
 impl Compactor {
     /// Starts sampling.

@@ -1,16 +1,11 @@
 //! A node's configuration, the state that it starts from, and its status.
 
-use crate::auth::Auth;
-use crate::command::{AlarmAction, AlarmKind, Command};
-use crate::entry::{Entry, HardState, Payload, Write};
-use crate::members::Cluster;
-use crate::mvcc::{self, Store};
-use crate::raft::{self, ChangeStep};
+use crate::basics::{Index, NodeId, Term};
+use crate::command::{AlarmAction, AlarmKind, Command, Entry, HardState, Payload, Write};
+use crate::raft::ChangeStep;
 use crate::storage::planner::Recovered;
-use crate::storage::state::{Checkpoint, LeaseRecord, RestoredImage};
-use crate::types::{Index, NodeId, Term};
+use crate::store::{Restored, mvcc};
 use alloc::string::String;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -53,7 +48,7 @@ pub struct Config {
     pub auto_compaction: AutoCompaction,
 }
 
-crate::code::code!(struct Config {
+code!(struct Config {
     id,
     cluster_id,
     name,
@@ -84,7 +79,7 @@ pub enum AutoCompaction {
     Revision(i64),
 }
 
-crate::code::code!(enum AutoCompaction { 1 Off, 2 Periodic(kept), 3 Revision(kept) });
+code!(enum AutoCompaction { 1 Off, 2 Periodic(kept), 3 Revision(kept) });
 
 /// The state that a node starts from. A clone is cheap: the clones share their data.
 #[derive(Clone, Debug, Default)]
@@ -100,83 +95,7 @@ pub struct Boot {
     pub unwritten: Option<Write>,
 }
 
-crate::code::code!(struct Boot { hard, checkpoint, entries, unwritten });
-
-/// State restored from a checkpoint or a snapshot.
-#[derive(Clone, Debug)]
-pub struct Restored {
-    /// The last entry that it covers.
-    pub index: Index,
-    /// The term of that entry.
-    pub term: Term,
-    /// The key space.
-    pub store: Store,
-    /// The leases.
-    pub leases: Vec<LeaseRecord>,
-    /// The alarms.
-    pub alarms: Vec<(NodeId, AlarmKind)>,
-    /// The membership.
-    pub cluster: Cluster,
-    /// Users, roles and the authentication setting.
-    pub auth: Auth,
-    /// Raft's voters and learners.
-    pub config: raft::Configuration,
-}
-
-crate::code::code!(struct Restored {
-    index,
-    term,
-    store,
-    leases,
-    alarms,
-    cluster,
-    auth,
-    config,
-});
-
-impl Restored {
-    /// The state of a checkpoint that was read or received. It reads the whole history, and fails if that
-    /// is inconsistent.
-    pub fn of(image: RestoredImage) -> Result<Restored, &'static str> {
-        Restored::read(image, None)
-    }
-
-    /// The same for files that may be larger than the memory; see [`Store::set_read_ahead`].
-    #[doc(hidden)]
-    pub fn read(
-        image: RestoredImage,
-        read_ahead: Option<mvcc::ReadAhead>,
-    ) -> Result<Restored, &'static str> {
-        let chunks = image.chunks.into_iter().map(|chunk| (chunk.number, chunk.bytes));
-        let restored = mvcc::RestoredStore {
-            chunks: chunks.collect(),
-            tail: image.tail,
-            dead: image.dead,
-            revision: image.revision,
-            compacted: image.compacted,
-        };
-        let store = Store::resume_from_files(restored, image.compaction, read_ahead)?;
-        let RestoredImage { index, term, leases, alarms, cluster, auth, config, .. } = image;
-        Ok(Restored { index, term, store, leases, alarms, cluster, auth, config })
-    }
-
-    /// Converts the state into a checkpoint to be written.
-    #[must_use]
-    pub fn checkpoint(self) -> Checkpoint {
-        let Restored { index, term, store, leases, alarms, cluster, auth, config } = self;
-        Checkpoint {
-            index,
-            term,
-            lineage: 0,
-            kv: store.view(),
-            leases,
-            alarms: Arc::new(alarms),
-            cluster: Arc::new(cluster),
-            auth: Arc::new(auth),
-            config,
-        }
-    }
-}
+code!(struct Boot { hard, checkpoint, entries, unwritten });
 
 impl Boot {
     /// Where the log ends.

@@ -5,10 +5,10 @@
 //! would stop the writes of all members. A repair ends this, and so does a snapshot from the leader.
 
 use super::Node;
+use crate::basics::{Index, NodeId, Ticket};
 use crate::command::Refusal;
-use crate::input::Input;
-use crate::mvcc::DamagedChunk;
-use crate::types::{Index, NodeId, Ticket};
+use crate::node::Input;
+use crate::store::mvcc::DamagedChunk;
 
 impl Node {
     /// Whether a copy or a hash of the store has met damage. The driver then passes [`Input::StoreDamaged`].

@@ -4,14 +4,14 @@
 //! covers the numbers in an output. All other content follows from the persisted entries, whose
 //! bytes it covers.
 
-use crate::entry::Write;
-use crate::output::Output;
+use crate::command::Write;
+use crate::node::Output;
 use crate::raft::{Body, Message};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DecisionDigest(u64);
 
-crate::code::code!(newtype DecisionDigest);
+code!(newtype DecisionDigest);
 
 impl DecisionDigest {
     pub(super) fn mix(&mut self, number: u64) {

@@ -4,10 +4,12 @@
 //! - During a leadership transfer raft accepts none, and continues in the same term if the transfer fails.
 //! - While the leader holds back the writes of its own clients, it holds back those of the others.
 
-use crate::entry::Payload;
-use crate::limits::{FORWARDED_MAX, HELD_PROPOSALS_MAX, PROPOSED_BYTES, PROPOSED_BYTES_LAGGING};
+use crate::basics::limits::{
+    FORWARDED_MAX, HELD_PROPOSALS_MAX, PROPOSED_BYTES, PROPOSED_BYTES_LAGGING,
+};
+use crate::basics::{Instant, NodeId, Term};
+use crate::command::Payload;
 use crate::raft::{Body, Message, Raft};
-use crate::types::{Instant, NodeId, Term};
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -21,7 +23,7 @@ pub(super) struct HeldProposals {
     bytes: usize,
 }
 
-crate::code::code!(struct HeldProposals { small, large, bytes });
+code!(struct HeldProposals { small, large, bytes });
 
 #[derive(Debug)]
 struct Forwarded {
@@ -31,7 +33,7 @@ struct Forwarded {
     payload: Payload,
 }
 
-crate::code::code!(struct Forwarded { from, term, payload });
+code!(struct Forwarded { from, term, payload });
 
 impl HeldProposals {
     /// Takes those of a message's proposals that have to wait.

@@ -1,10 +1,10 @@
 //! The node's part of health monitoring: reviews, extensions from peers, and the resulting state.
 
 use super::Node;
+use crate::basics::NodeId;
 use crate::command::AlarmKind;
-use crate::health::{HealthCause, MemberHealth};
 use crate::raft::{Extension, Message};
-use crate::types::NodeId;
+use crate::report::{HealthCause, MemberHealth};
 
 impl Node {
     /// The member's health. Unless it is [monitored](crate::Resources::monitored), only a full disk, a missing

@@ -1,6 +1,6 @@
 //! What tells this process from the member's earlier ones.
 
-use crate::types::Index;
+use crate::basics::Index;
 
 #[derive(Debug)]
 pub(super) struct Incarnation {
@@ -12,7 +12,7 @@ pub(super) struct Incarnation {
     is_published: bool,
 }
 
-crate::code::code!(struct Incarnation { logged, committed, is_published });
+code!(struct Incarnation { logged, committed, is_published });
 
 impl Incarnation {
     pub(super) fn new(logged: Index) -> Incarnation {

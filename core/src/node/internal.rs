@@ -4,11 +4,9 @@
 //! that the core needs no protobuf library. Each is an `InternalRaftRequest` with its header and
 //! one operation.
 
-use crate::auth::Identity;
-use crate::command::{AlarmAction, AlarmKind, Command};
-use crate::entry::Proposal;
-use crate::types::Ticket;
-use crate::varint;
+use crate::basics::{Ticket, varint};
+use crate::command::{AlarmAction, AlarmKind, Command, Proposal};
+use crate::store::auth::Identity;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -132,7 +130,7 @@ fn message(out: &mut Vec<u8>, number: u32, body: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{LeaseId, NodeId};
+    use crate::basics::{LeaseId, NodeId};
 
     #[test]
     fn a_revoke_is_the_bytes_that_etcd_writes() {

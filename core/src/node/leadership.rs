@@ -4,10 +4,10 @@
 //! hands over does know. It takes the remaining times when it has stepped down, so it renews nothing after
 //! that, and they count only in the very next term, so no other leader has either.
 
+use crate::basics::{Instant, NodeId, Ticket};
 use crate::command::Command;
-use crate::lease::Lessor;
 use crate::raft::{Extension, LeaseTimes, Raft};
-use crate::types::{Instant, NodeId, Ticket};
+use crate::store::lease::Lessor;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -28,7 +28,7 @@ pub(super) struct Leadership {
     lease_times: Option<LeaseTimes>,
 }
 
-crate::code::code!(struct Leadership { leader, leads, led_since, transfers, lease_times });
+code!(struct Leadership { leader, leads, led_since, transfers, lease_times });
 
 impl Leadership {
     pub(super) fn new(now: Instant) -> Leadership {

@@ -1,7 +1,7 @@
 //! Requests about leases that wait for an entry to be applied.
 
-use crate::input::Order;
-use crate::types::{Index, LeaseId, Ticket};
+use crate::basics::{Index, LeaseId, Ticket};
+use crate::node::Order;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem;
@@ -16,7 +16,7 @@ pub(super) struct LeaseWaiters {
     renewals: BTreeMap<LeaseId, Vec<Ticket>>,
 }
 
-crate::code::code!(struct LeaseWaiters { behind, renewals } with nothing in held_orders);
+code!(struct LeaseWaiters { behind, renewals } with nothing in held_orders);
 
 /// A lease request that must see everything that was committed before it.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +27,7 @@ pub(super) enum LinearizableRequest {
     TimeToLive { lease: LeaseId, keys: bool },
 }
 
-crate::code::code!(enum LinearizableRequest { 1 Renew(lease), 2 TimeToLive { lease, keys } });
+code!(enum LinearizableRequest { 1 Renew(lease), 2 TimeToLive { lease, keys } });
 
 /// Such a request while it waits.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ struct BehindRequest {
     after: Option<Index>,
 }
 
-crate::code::code!(struct BehindRequest { ticket, request, after });
+code!(struct BehindRequest { ticket, request, after });
 
 impl BehindRequest {
     fn is_reached(&self, applied: Index) -> bool {

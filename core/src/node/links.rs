@@ -1,9 +1,9 @@
 //! The links to peers: since when they are up, and which versions the peers run.
 
 use super::Config;
+use crate::basics::{Instant, NodeId};
 use crate::command::Command;
-use crate::members::{Cluster, minor};
-use crate::types::{Instant, NodeId};
+use crate::store::{Cluster, minor};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -23,7 +23,7 @@ struct PeerLink {
     version: String,
 }
 
-crate::code::code!(struct PeerLink { up_since, version });
+code!(struct PeerLink { up_since, version });
 
 #[derive(Debug)]
 pub(super) struct PeerLinks {
@@ -33,7 +33,7 @@ pub(super) struct PeerLinks {
     expected_by: Instant,
 }
 
-crate::code::code!(struct PeerLinks { links, expected_by });
+code!(struct PeerLinks { links, expected_by });
 
 impl PeerLinks {
     pub(super) fn new(expected_by: Instant) -> PeerLinks {

@@ -2,15 +2,15 @@
 //! at ordinary sizes. What is left gets a step with the first of the inputs that come together.
 
 use super::Node;
-use crate::auth::Identity;
-use crate::command::{Refusal, Reply};
-use crate::limits::{ADOPT_MAX, STEP_KEYS};
-use crate::mvcc::Chunk;
-use crate::output::Output;
+use crate::basics::limits::{ADOPT_MAX, STEP_KEYS};
+use crate::basics::steps::Steps;
+use crate::basics::{LeaseId, Mark, NodeId, Term, Ticket};
+use crate::command::Refusal;
+use crate::node::Output;
 use crate::raft::{Body, Message};
-use crate::steps::Steps;
-use crate::storage::state::Checkpoint;
-use crate::types::{LeaseId, Mark, NodeId, Term, Ticket};
+use crate::store::auth::Identity;
+use crate::store::mvcc::Chunk;
+use crate::store::{Checkpoint, Reply};
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;

@@ -6,14 +6,14 @@
 use super::compactor::Compactor;
 use super::outbox::OutputQueue;
 use super::state::StateMachine;
-use crate::command::{Command, Op, Refusal, Reply, Txn};
-use crate::entry::Payload;
-use crate::input::Input;
-use crate::limits::{COMPACT_MAX, DEFRAGMENT_MAX};
-use crate::mvcc::Compaction;
-use crate::note::Note;
+use crate::basics::limits::{COMPACT_MAX, DEFRAGMENT_MAX};
+use crate::basics::{Instant, Ticket};
+use crate::command::{Command, Op, Payload, Refusal, Txn};
+use crate::node::Input;
 use crate::raft::Body;
-use crate::types::{Instant, Ticket};
+use crate::report::Note;
+use crate::store::Reply;
+use crate::store::mvcc::Compaction;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -33,7 +33,7 @@ pub(super) struct Maintenance {
     operations_since_step: u64,
 }
 
-crate::code::code!(struct Maintenance {
+code!(struct Maintenance {
     compactor,
     pace,
     steps_owed,
@@ -245,7 +245,7 @@ struct CompactionPace {
     resume: Instant,
 }
 
-crate::code::code!(struct CompactionPace { versions, pause, left, resume });
+code!(struct CompactionPace { versions, pause, left, resume });
 
 impl Default for CompactionPace {
     fn default() -> CompactionPace {

@@ -9,14 +9,12 @@ use super::leadership::hand_over_leases;
 use super::next_change::NextChange;
 use super::requests::InternalProposal;
 use super::{Node, change_fields};
-use crate::command::{Refusal, Reply};
-use crate::entry::Payload;
-use crate::input::Order;
-use crate::members::Member;
-use crate::note::Note;
-use crate::output::Output;
+use crate::basics::{NodeId, Ticket};
+use crate::command::{Member, Payload, Refusal};
+use crate::node::{Order, Output};
 use crate::raft::Change;
-use crate::types::{NodeId, Ticket};
+use crate::report::Note;
+use crate::store::Reply;
 use alloc::sync::Arc;
 use bytes::Bytes;
 
@@ -97,7 +95,7 @@ impl Node {
         self.outbox.push(Output::Members(Arc::clone(self.state.cluster())));
     }
 
-    /// Whether this member is still a [shadow](crate::shadow).
+    /// Whether this member is still a [shadow](crate::membership::shadow).
     #[doc(hidden)]
     #[must_use]
     pub fn is_shadow(&self) -> bool {

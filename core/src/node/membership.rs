@@ -1,11 +1,10 @@
 //! The membership that follows from the changes in a log.
 
 use super::{Boot, change_fields};
-use crate::command::Refusal;
-use crate::entry::Payload;
-use crate::members::Cluster;
+use crate::basics::NodeId;
+use crate::command::{Payload, Refusal};
 use crate::raft::{Change, ChangeStep, Configuration};
-use crate::types::NodeId;
+use crate::store::Cluster;
 use alloc::string::String;
 
 impl Boot {

@@ -10,6 +10,11 @@
 //! The fields of [`Node`] are parts that keep their own state and do not know the node. Its methods pass the
 //! results of one part to the next.
 
+// What goes in and out.
+mod input;
+mod output;
+pub mod recording;
+
 // The parts.
 mod checkpoints;
 mod compactor;
@@ -39,7 +44,6 @@ mod long_work;
 mod members;
 mod next_change;
 mod proposals;
-mod recording;
 mod renewals;
 mod snapshot;
 mod timers;
@@ -58,27 +62,23 @@ mod start_times;
 #[allow(deprecated, reason = "programs that use it are told")]
 pub use crate::compat::with_declaration;
 pub use change_fields::with_desired_membership;
-pub use config::{AutoCompaction, Boot, Config, Restored, Status};
+pub use config::{AutoCompaction, Boot, Config, Status};
+pub use input::{Input, Order};
 pub(crate) use links::LINK_UPTIME_MIN;
 pub use offline::{EntryReplay, begin_anew, reborn, still};
 #[doc(hidden)]
 pub use offline::{idle_config, still_for_check};
-pub(crate) use quota::adds_data;
-pub use quota::{cost, put_cost};
+pub use output::Output;
 pub use repair::{Named, repaired};
 #[doc(hidden)]
 pub use start_times::StartTimes;
 
-use crate::budget::Resources;
-use crate::command::{Refusal, Reply};
-use crate::input::Input;
-use crate::limits::APPLY_LARGE_BYTES;
-use crate::note::Note;
-use crate::output::Output;
-use crate::raft::{Body, Raft, Ready};
-use crate::rng::Rng;
-use crate::types::{Index, Instant, Mark, Term, Ticket};
-use crate::view::View;
+use crate::basics::limits::APPLY_LARGE_BYTES;
+use crate::basics::{Index, Instant, Mark, Rng, Term, Ticket};
+use crate::command::Refusal;
+use crate::raft::{Body, Raft, Ready, Resources};
+use crate::report::Note;
+use crate::store::{Reply, View};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use checkpoints::CheckpointSchedule;
@@ -275,14 +275,14 @@ impl Node {
         .min()
     }
 
-    /// [`Store::set_read_ahead`](crate::mvcc::Store::set_read_ahead), also for the stores of later snapshots.
+    /// [`Store::set_read_ahead`](crate::store::mvcc::Store::set_read_ahead), also for the stores of later snapshots.
     /// No decision depends on this.
-    pub fn set_read_ahead(&mut self, read_ahead: Option<crate::mvcc::ReadAhead>) {
+    pub fn set_read_ahead(&mut self, read_ahead: Option<crate::store::mvcc::ReadAhead>) {
         self.state.set_read_ahead(read_ahead);
     }
 
     /// Makes the node answer a large deletion or transaction with [`Reply::Point`]: the state after it, from
-    /// which [`KvView::outline_written`](crate::mvcc::KvView::outline_written) reads the response in steps.
+    /// which [`KvView::outline_written`](crate::store::mvcc::KvView::outline_written) reads the response in steps.
     /// By default the node builds the response, however large that is. No decision depends on this.
     pub fn reply_with_views(&mut self) {
         self.state.reply_with_views();
@@ -323,7 +323,7 @@ impl Node {
 
     /// How many bytes of proposals this member's clients may have in flight. It falls while the disk, the
     /// store or a follower cannot keep up with the log, since the memory and the files of what waits for them
-    /// would grow without a bound: to [`PROPOSED_BYTES_LAGGING`](crate::limits::PROPOSED_BYTES_LAGGING), and
+    /// would grow without a bound: to [`PROPOSED_BYTES_LAGGING`](crate::basics::limits::PROPOSED_BYTES_LAGGING), and
     /// then to zero.
     #[must_use]
     pub fn proposal_allowance(&self) -> usize {

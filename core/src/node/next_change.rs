@@ -7,9 +7,9 @@
 //! Like a write, a member's own change also waits while there is no leader.
 
 use super::Node;
-use crate::entry::Payload;
+use crate::basics::{NodeId, Term, Ticket};
+use crate::command::Payload;
 use crate::raft::Change;
-use crate::types::{NodeId, Term, Ticket};
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -22,7 +22,7 @@ pub(super) enum NextChange {
     Forwarded { from: NodeId, term: Term, payload: Payload },
 }
 
-crate::code::code!(enum NextChange {
+code!(enum NextChange {
     1 Own { ticket, bytes, change },
     2 Forwarded { from, term, payload },
 });

@@ -1,17 +1,13 @@
 //! The state of a member that is not running: reading it, and creating one.
 
 use super::Node;
-use super::config::{AutoCompaction, Boot, Config, Restored};
-use crate::budget::Resources;
-use crate::command::Event;
-use crate::entry::{Entry, HardState, Write};
-use crate::limits::COMPACT_MAX;
-use crate::members::Cluster;
-use crate::mvcc::Chunk;
-use crate::raft;
-use crate::storage::state::Checkpoint;
-use crate::types::{Index, Instant, NodeId, Term};
-use crate::view::View;
+use super::config::{AutoCompaction, Boot, Config};
+use crate::basics::limits::COMPACT_MAX;
+use crate::basics::{Index, Instant, NodeId, Term};
+use crate::command::{Entry, Event, HardState, Write};
+use crate::raft::{self, Resources};
+use crate::store::mvcc::Chunk;
+use crate::store::{Checkpoint, Cluster, Restored, View};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -110,7 +106,7 @@ pub fn idle_config(me: NodeId, cluster_id: u64) -> Config {
         pre_vote: true,
         snapshot_count: u64::MAX,
         catch_up_entries: 0,
-        append_bytes: crate::limits::APPEND_BYTES_MAX,
+        append_bytes: crate::basics::limits::APPEND_BYTES_MAX,
         lease_checkpoint: false,
         quota_bytes: 0,
         strict_reconfig: false,
@@ -269,11 +265,9 @@ pub fn begin_anew(state: &Checkpoint, cluster: Cluster) -> (Write, Arc<Checkpoin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Command, Put};
-    use crate::entry::{Payload, Proposal};
-    use crate::members::Member;
-    use crate::mvcc::Store;
-    use crate::types::{LeaseId, Ticket};
+    use crate::basics::{LeaseId, Ticket};
+    use crate::command::{Command, Member, Payload, Proposal, Put};
+    use crate::store::mvcc::Store;
     use bytes::Bytes;
 
     fn restored(store: Store) -> Restored {

@@ -1,10 +1,11 @@
 //! The outputs that wait for a poll. Replies are held back until the state that they speak of is published.
 
 use super::digest::DecisionDigest;
-use crate::command::{Refusal, Reply};
-use crate::note::Note;
-use crate::output::Output;
-use crate::types::Ticket;
+use crate::basics::Ticket;
+use crate::command::Refusal;
+use crate::node::Output;
+use crate::report::Note;
+use crate::store::Reply;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
@@ -16,7 +17,7 @@ pub(super) struct OutputQueue {
     digest: DecisionDigest,
 }
 
-crate::code::code!(struct OutputQueue { digest } with nothing in outputs, replies);
+code!(struct OutputQueue { digest } with nothing in outputs, replies);
 
 impl OutputQueue {
     pub(super) fn push(&mut self, output: Output) {

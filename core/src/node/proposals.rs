@@ -2,11 +2,11 @@
 
 use super::Node;
 use super::requests::InternalProposal;
-use crate::auth::{Identity, ROOT};
-use crate::command::{Command, Refusal, Reply};
-use crate::entry::{Payload, Proposal};
-use crate::note::Note;
-use crate::types::{NodeId, Term};
+use crate::basics::{NodeId, Term};
+use crate::command::{Command, Payload, Proposal, Refusal};
+use crate::report::Note;
+use crate::store::Reply;
+use crate::store::auth::{Identity, ROOT};
 use alloc::borrow::ToOwned;
 
 impl Node {

@@ -4,7 +4,7 @@
 //! together. Later ones wait for the next round, since a confirmation covers only the time before
 //! the round was started.
 
-use crate::types::{Index, Instant, LeaseId, Ticket};
+use crate::basics::{Index, Instant, LeaseId, Ticket};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -20,7 +20,7 @@ pub(super) enum Purpose {
     Renew(LeaseId),
 }
 
-crate::code::code!(enum Purpose { 1 Point, 2 Renew(lease) });
+code!(enum Purpose { 1 Point, 2 Renew(lease) });
 
 /// A request that waits for a read index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(super) struct ReadWaiter {
     pub(super) purpose: Purpose,
 }
 
-crate::code::code!(struct ReadWaiter { ticket, purpose });
+code!(struct ReadWaiter { ticket, purpose });
 
 /// The round in progress, and the requests that wait for the next one.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ pub(super) struct PendingReads {
     round: Option<ReadRound>,
 }
 
-crate::code::code!(struct PendingReads { waiting, round });
+code!(struct PendingReads { waiting, round });
 
 #[derive(Debug)]
 struct ReadRound {
@@ -49,7 +49,7 @@ struct ReadRound {
     confirmed: Option<Index>,
 }
 
-crate::code::code!(struct ReadRound { contexts, askers, retry, confirmed });
+code!(struct ReadRound { contexts, askers, retry, confirmed });
 
 impl PendingReads {
     /// Adds a request to the next round.

@@ -10,9 +10,10 @@ use super::Node;
 use super::lease_waiters::LinearizableRequest;
 use super::reads::{Purpose, ReadWaiter};
 use super::requests::InternalProposal;
-use crate::command::{Command, Refusal, Reply};
-use crate::lease::Renewal;
-use crate::types::{Instant, LeaseId, Ticket};
+use crate::basics::{Instant, LeaseId, Ticket};
+use crate::command::{Command, Refusal};
+use crate::store::Reply;
+use crate::store::lease::Renewal;
 
 impl Node {
     /// Whether this member leads and need not confirm its leadership first. Half of the election

@@ -17,10 +17,9 @@
 //! Then none of its messages can contradict an earlier one. etcd has no such procedure: there, a
 //! member without its data is removed and added as a new one.
 
-use super::config::Restored;
-use crate::entry::{HardState, Write};
-use crate::storage::state::Checkpoint;
-use crate::types::{NodeId, Term};
+use crate::basics::{NodeId, Term};
+use crate::command::{HardState, Write};
+use crate::store::{Checkpoint, Restored};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -57,10 +56,11 @@ pub fn repaired(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::members::{Cluster, Member};
-    use crate::mvcc::Store;
+    use crate::basics::Index;
+    use crate::command::Member;
     use crate::raft::Configuration;
-    use crate::types::Index;
+    use crate::store::Cluster;
+    use crate::store::mvcc::Store;
 
     fn state() -> Restored {
         let mut cluster = Cluster::default();

@@ -2,11 +2,9 @@
 
 use super::retry::Retry;
 use super::tickets::PendingTickets;
-use crate::command::{AlarmKind, Refusal};
-use crate::entry::{Payload, Proposal};
+use crate::basics::{Instant, LeaseId, NodeId, Rng, Term, Ticket};
+use crate::command::{AlarmKind, Payload, Proposal, Refusal};
 use crate::raft::Raft;
-use crate::rng::Rng;
-use crate::types::{Instant, LeaseId, NodeId, Term, Ticket};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -21,7 +19,7 @@ pub(super) struct PendingRequests {
     retry: Retry,
 }
 
-crate::code::code!(struct PendingRequests { tickets, own, parked, retry });
+code!(struct PendingRequests { tickets, own, parked, retry });
 
 /// Who gets the reply to a request that has ended.
 pub(super) enum Requester {
@@ -59,7 +57,7 @@ pub(super) enum InternalProposal {
     Disarm { member: NodeId, kind: AlarmKind },
 }
 
-crate::code::code!(enum InternalProposal {
+code!(enum InternalProposal {
     1 Revoke,
     2 LeaseCheckpoint { renewals },
     3 NoSpace { askers },

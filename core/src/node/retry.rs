@@ -36,10 +36,9 @@
 //! leadership: a former leader would revoke leases that its successor has renewed since. They fail,
 //! and the node decides again whether they are needed.
 
-use crate::command::Refusal;
-use crate::entry::Payload;
+use crate::basics::{Instant, NodeId, Term, Ticket};
+use crate::command::{Payload, Refusal};
 use crate::raft::Raft;
-use crate::types::{Instant, NodeId, Term, Ticket};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
@@ -52,7 +51,7 @@ pub(super) struct Retry {
     in_flight: BTreeMap<Ticket, Attempt>,
 }
 
-crate::code::code!(struct Retry { me, checking, in_flight });
+code!(struct Retry { me, checking, in_flight });
 
 /// A proposal that raft accepted.
 #[derive(Debug)]
@@ -62,7 +61,7 @@ struct Attempt {
     payload: Payload,
 }
 
-crate::code::code!(struct Attempt { term, payload });
+code!(struct Attempt { term, payload });
 
 impl Retry {
     pub(super) fn new(me: NodeId) -> Retry {

@@ -3,18 +3,18 @@
 //! A follower installs a snapshot in memory at once, and acknowledges it to the leader when it is durable.
 
 use super::long_work::StateUse;
-use super::{Node, Restored, start};
+use super::{Node, start};
+use crate::basics::{Index, NodeId, Term};
 use crate::command::AlarmKind;
-use crate::note::Note;
-use crate::output::Output;
+use crate::node::Output;
 use crate::raft::{Body, Message};
-use crate::storage::state::Checkpoint;
-use crate::types::{Index, NodeId, Term};
+use crate::report::Note;
+use crate::store::{Checkpoint, Restored};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 impl Node {
-    /// The [lineage](crate::state::Checkpoint::lineage) of the state. It changes in the step that installs a
+    /// The [lineage](crate::store::Checkpoint::lineage) of the state. It changes in the step that installs a
     /// snapshot.
     #[must_use]
     pub fn lineage(&self) -> u64 {

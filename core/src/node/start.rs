@@ -2,9 +2,9 @@
 
 use super::config::{Boot, Config};
 use super::state::StateMachine;
-use crate::lease::Lessor;
-use crate::limits::{APPENDS_IN_FLIGHT_MAX, REQUEST_TIMEOUT_BASE};
+use crate::basics::limits::{APPENDS_IN_FLIGHT_MAX, REQUEST_TIMEOUT_BASE};
 use crate::raft;
+use crate::store::lease::Lessor;
 use core::time::Duration;
 
 /// The timeout of requests, as in etcd.

@@ -1,6 +1,6 @@
 //! The pending requests and their timeouts. Every ticket gets exactly one reply.
 
-use crate::types::{Instant, Ticket};
+use crate::basics::{Instant, Ticket};
 use alloc::collections::{BTreeMap, VecDeque};
 use core::time::Duration;
 
@@ -15,7 +15,7 @@ pub(super) struct PendingTickets {
     queue: VecDeque<(Instant, Ticket)>,
 }
 
-crate::code::code!(struct PendingTickets { timeout, open, queue });
+code!(struct PendingTickets { timeout, open, queue });
 
 /// A pending request.
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +26,7 @@ pub(super) struct PendingTicket {
     pub(super) is_parked: bool,
 }
 
-crate::code::code!(struct PendingTicket { at, is_parked });
+code!(struct PendingTicket { at, is_parked });
 
 impl PendingTickets {
     /// Creates an empty set whose tickets expire after `timeout`.

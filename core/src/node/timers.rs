@@ -3,10 +3,10 @@
 use super::Node;
 use super::reads::RETRY;
 use super::requests::{ExpiredRequest, InternalProposal};
+use crate::basics::limits::{EXPIRE_MAX, LEASE_REVOKE_RATE};
+use crate::basics::{Instant, NodeId};
 use crate::command::{Command, Refusal};
-use crate::limits::{EXPIRE_MAX, LEASE_REVOKE_RATE};
-use crate::note::Note;
-use crate::types::{Instant, NodeId};
+use crate::report::Note;
 use alloc::vec::Vec;
 
 impl Node {

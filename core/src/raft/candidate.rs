@@ -7,8 +7,8 @@
 use super::follower::election_deadline;
 use super::members::Tally;
 use super::{Body, Message, Raft, RaftRole, Ready};
-use crate::note::Note;
-use crate::types::{Instant, NodeId, Term};
+use crate::basics::{Instant, NodeId, Term};
+use crate::report::Note;
 use alloc::collections::BTreeMap;
 use core::mem::take;
 use core::time::Duration;
@@ -33,7 +33,7 @@ pub(super) struct Candidate {
     votes: Option<BTreeMap<NodeId, bool>>,
 }
 
-crate::code::code!(struct Candidate { pre, due, pre_votes, votes });
+code!(struct Candidate { pre, due, pre_votes, votes });
 
 impl Candidate {
     /// Whether the vote is split, with no answer to wait for, and this member is the one to try

@@ -3,9 +3,9 @@
 use super::Raft;
 use super::link::ReportedLink;
 use super::monitor::{BETTER_FACTOR, REVIEWS_PER_TIMEOUT, STABLE_REVIEWS, TROUBLE_REVIEWS};
-use crate::health::{HealthCause, MemberHealth, OutageAge, RedirectGrounds};
-use crate::limits::REQUEST_TIMEOUT_BASE;
-use crate::types::NodeId;
+use crate::basics::NodeId;
+use crate::basics::limits::REQUEST_TIMEOUT_BASE;
+use crate::report::{HealthCause, MemberHealth, OutageAge, RedirectGrounds};
 use core::time::Duration;
 
 /// The reviews after which trouble is not explained by an election.
@@ -26,7 +26,7 @@ pub(super) struct Diagnosis {
     recovery_left: u32,
 }
 
-crate::code::code!(struct Diagnosis { health, outdone, unserved, recovery_left });
+code!(struct Diagnosis { health, outdone, unserved, recovery_left });
 
 impl Raft {
     pub(crate) fn health(&self) -> MemberHealth {

@@ -9,9 +9,9 @@
 //! ignored, so it can grow.
 
 use super::{Body, Message};
-use crate::code::{Code, Reader, Writer};
-use crate::entry::Entry;
-use crate::types::{Index, Instant, LeaseId, NodeId, Term};
+use crate::basics::code::{Code, Reader, Writer};
+use crate::basics::{Index, Instant, LeaseId, NodeId, Term};
+use crate::command::Entry;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
@@ -82,7 +82,7 @@ pub(crate) struct PeerReport {
     pub(super) heir: NodeId,
 }
 
-crate::code::code!(struct PeerReport {
+code!(struct PeerReport {
     sent,
     echo,
     term,
@@ -113,7 +113,7 @@ pub(super) struct Candidacy {
     pub(super) priority: u8,
 }
 
-crate::code::code!(struct Candidacy { is_fit, priority });
+code!(struct Candidacy { is_fit, priority });
 
 /// How a member's store fits its quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -126,7 +126,7 @@ pub(crate) struct QuotaReport {
     pub(crate) owns_alarm: bool,
 }
 
-crate::code::code!(struct QuotaReport { has_room, has_headroom, owns_alarm });
+code!(struct QuotaReport { has_room, has_headroom, owns_alarm });
 
 /// The time that leases had left when the leader of a term handed over.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -135,7 +135,7 @@ pub(crate) struct LeaseTimes {
     pub(crate) remaining: Vec<(LeaseId, Duration)>,
 }
 
-crate::code::code!(struct LeaseTimes { term, remaining });
+code!(struct LeaseTimes { term, remaining });
 
 impl Message {
     /// What a driver passes to its node, as a message of a peer, while that peer's messages arrive bit by bit.

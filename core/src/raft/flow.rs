@@ -10,13 +10,12 @@
 
 use super::progress::Window;
 use super::{Body, Raft, RaftRole};
-use crate::budget::{Budget, Resources};
-use crate::entry::Entry;
-use crate::limits::{
+use crate::basics::limits::{
     FOLLOWER_WAIT_MAX, LONE_LOG_BYTES, PROPOSED_BYTES_LAGGING, REQUEST_TIMEOUT_BASE,
 };
-use crate::storage::spill::SpillBatch;
-use crate::types::{Index, Instant, NodeId};
+use crate::basics::{Index, Instant, NodeId};
+use crate::command::Entry;
+use crate::raft::{Budget, Resources, SpillBatch};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
@@ -43,7 +42,7 @@ pub(super) struct Flow {
     reviewed_at: Instant,
 }
 
-crate::code::code!(struct Flow {
+code!(struct Flow {
     budget,
     can_spill,
     is_spilling,
@@ -82,7 +81,7 @@ pub(super) struct FollowerPace {
     patience: Duration,
 }
 
-crate::code::code!(struct FollowerPace { lag, patience });
+code!(struct FollowerPace { lag, patience });
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lag {
@@ -94,7 +93,7 @@ enum Lag {
     LeftBehind,
 }
 
-crate::code::code!(enum Lag { 1 Near, 2 Awaited, 3 LeftBehind });
+code!(enum Lag { 1 Near, 2 Awaited, 3 LeftBehind });
 
 impl FollowerPace {
     pub(super) const NEW: FollowerPace =

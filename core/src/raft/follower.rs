@@ -1,10 +1,9 @@
 //! How a follower processes messages, and when it campaigns.
 
 use super::{Body, Configuration, Hint, Raft, RaftOptions, RaftRole, Ready};
-use crate::entry::Entry;
-use crate::note::Note;
-use crate::rng::Rng;
-use crate::types::{Index, Instant, NodeId, Term};
+use crate::basics::{Index, Instant, NodeId, Rng, Term};
+use crate::command::Entry;
+use crate::report::Note;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -20,7 +19,7 @@ pub(super) struct Follower {
     pub(super) is_needed: bool,
 }
 
-crate::code::code!(struct Follower { last_contact, due, is_needed });
+code!(struct Follower { last_contact, due, is_needed });
 
 impl Follower {
     pub(super) fn new(last_contact: Instant, due: Instant) -> Follower {

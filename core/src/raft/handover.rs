@@ -14,9 +14,9 @@
 use super::extension::PeerReport;
 use super::monitor::{BETTER_FACTOR, STABLE_REVIEWS};
 use super::{Progress, Raft, RaftRole};
-use crate::limits::REQUEST_TIMEOUT_BASE;
-use crate::note::Note;
-use crate::types::{Instant, NodeId, Term};
+use crate::basics::limits::REQUEST_TIMEOUT_BASE;
+use crate::basics::{Instant, NodeId, Term};
+use crate::report::Note;
 use core::time::Duration;
 
 /// The election timeouts for which a member remembers that another one did not keep the leadership. Its wait for a
@@ -43,7 +43,7 @@ pub(super) struct HandoverState {
     pub(super) successor: Option<(NodeId, Term)>,
 }
 
-crate::code::code!(struct HandoverState {
+code!(struct HandoverState {
     returns,
     last_transfer,
     next_offer,

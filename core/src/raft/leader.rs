@@ -3,10 +3,9 @@
 use super::link::ReportedLink;
 use super::message::Hint;
 use super::{Body, ChangeStep, Feed, Progress, Raft, RaftRole, Ready, Reason};
-use crate::command::Refusal;
-use crate::entry::{Entry, Payload};
-use crate::note::Note;
-use crate::types::{Index, Instant, Mark, NodeId};
+use crate::basics::{Index, Instant, Mark, NodeId};
+use crate::command::{Entry, Payload, Refusal};
+use crate::report::Note;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -41,7 +40,7 @@ pub(super) struct Leader {
     needs_read_heartbeat: bool,
 }
 
-crate::code::code!(struct Leader {
+code!(struct Leader {
     peers,
     heartbeat_due,
     quorum_due,
@@ -64,7 +63,7 @@ struct PendingRead {
     confirmed: BTreeSet<NodeId>,
 }
 
-crate::code::code!(struct PendingRead { from, context, index, confirmed });
+code!(struct PendingRead { from, context, index, confirmed });
 
 impl Leader {
     pub(super) fn deadline(&self) -> (Instant, Reason) {

@@ -6,7 +6,7 @@
 use super::extension::PeerReport;
 use super::relay::Fetch;
 use super::samples::Samples;
-use crate::types::Instant;
+use crate::basics::Instant;
 use core::time::Duration;
 
 /// The reviews without an answer after which a link without distance is down. Two members' reviews drift past
@@ -44,7 +44,7 @@ pub(super) struct ReportedLink {
     pub(super) fetch: Fetch,
 }
 
-crate::code::code!(struct ReportedLink {
+code!(struct ReportedLink {
     last,
     unreported,
     heard_at,

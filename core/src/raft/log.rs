@@ -1,10 +1,9 @@
 //! The log in memory, with its commit, durable and applied positions.
 
-use super::Change;
-use super::Ready;
-use crate::entry::{Entry, Payload};
-use crate::limits::{ENTRY_OVERHEAD_BYTES, LARGE_ENTRY_BYTES};
-use crate::types::{Index, Term};
+use super::{Change, Ready};
+use crate::basics::limits::{ENTRY_OVERHEAD_BYTES, LARGE_ENTRY_BYTES};
+use crate::basics::{Index, Term};
+use crate::command::{Entry, Payload};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
@@ -39,7 +38,7 @@ pub(super) struct RaftLog {
     spilling: Index,
 }
 
-crate::code::code!(struct RaftLog {
+code!(struct RaftLog {
     base,
     entries,
     commit,

@@ -1,7 +1,7 @@
 //! Voters, learners and quorums, also in joint configurations (Raft thesis §4.3).
 
 use super::{Change, ChangeStep};
-use crate::types::{Index, NodeId};
+use crate::basics::{Index, NodeId};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -20,7 +20,7 @@ pub struct Configuration {
     pub auto_leave: bool,
 }
 
-crate::code::code!(struct Configuration { voters, outgoing, learners, learners_next, auto_leave });
+code!(struct Configuration { voters, outgoing, learners, learners_next, auto_leave });
 
 /// The result of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! Raft messages: etcd's `raftpb.Message`, with one variant per type.
 
 use super::members::Configuration;
-use crate::entry::{Entry, Payload};
-use crate::types::{Index, NodeId, Term};
+use crate::basics::{Index, NodeId, Term};
+use crate::command::{Entry, Payload};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ pub struct Message {
     pub body: Body,
 }
 
-crate::code::code!(struct Message { term, body });
+code!(struct Message { term, body });
 
 impl Message {
     /// Whether it holds proposals that may be appended only in the message's term. It may be sent
@@ -127,7 +127,7 @@ pub enum Body {
     TimeoutNow,
 }
 
-crate::code::code!(enum Body {
+code!(enum Body {
     1 Append { prev, prev_term, entries, commit },
     2 AppendAck { index, reject },
     3 Vote { pre, last, last_term, transfer },
@@ -151,4 +151,4 @@ pub struct Hint {
     pub term: Term,
 }
 
-crate::code::code!(struct Hint { index, term });
+code!(struct Hint { index, term });

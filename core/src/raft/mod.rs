@@ -9,8 +9,8 @@
 //! Each role is a type with its own file. This file has what they share: the rules about terms, and
 //! the invariants that hold between two turns.
 
+mod budget;
 mod candidate;
-mod change;
 mod diagnosis;
 mod extension;
 mod flow;
@@ -27,22 +27,23 @@ mod progress;
 mod relay;
 mod samples;
 mod shadow;
+mod spill;
 mod succession;
 mod voter;
 
-pub use change::{Change, ChangeStep};
+pub use crate::command::{Change, ChangeStep};
+pub(crate) use budget::Budget;
+pub use budget::Resources;
 pub(crate) use extension::{Extension, LeaseTimes, QuotaReport};
 pub use members::Configuration;
 pub use message::{Body, Hint, Message};
 pub use progress::{Feed, Progress};
+pub use spill::SpillBatch;
 
-use crate::budget::Budget;
-use crate::command::{Command, Refusal};
-use crate::entry::{Entry, HardState, Payload, Write};
-use crate::limits::LOG_FORGET_MAX;
-use crate::note::Note;
-use crate::rng::Rng;
-use crate::types::{Index, Instant, Mark, NodeId, Term};
+use crate::basics::limits::LOG_FORGET_MAX;
+use crate::basics::{Index, Instant, Mark, NodeId, Rng, Term};
+use crate::command::{Command, Entry, HardState, Payload, Refusal, Write};
+use crate::report::Note;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -53,13 +54,6 @@ use follower::{Follower, election_deadline};
 use leader::Leader;
 use log::{RaftLog, ReadyQueue};
 use monitor::HealthMonitor;
-
-#[deprecated(note = "renamed to `Configuration`")]
-#[doc(hidden)]
-pub type Config = Configuration;
-#[deprecated(note = "renamed to `RaftOptions`")]
-#[doc(hidden)]
-pub type Options = RaftOptions;
 
 /// The configuration of raft.
 #[derive(Clone, Debug)]
@@ -80,7 +74,7 @@ pub struct RaftOptions {
     pub append_bytes: usize,
 }
 
-crate::code::code!(struct RaftOptions {
+code!(struct RaftOptions {
     id,
     heartbeat,
     election,
@@ -151,7 +145,7 @@ enum RaftRole {
     Leader(Leader),
 }
 
-crate::code::code!(enum RaftRole { 1 Follower(role), 2 Candidate(role), 3 Leader(role) });
+code!(enum RaftRole { 1 Follower(role), 2 Candidate(role), 3 Leader(role) });
 
 /// The timers of raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -202,7 +196,7 @@ pub struct Raft {
     out: ReadyQueue,
 }
 
-crate::code::code!(struct Raft {
+code!(struct Raft {
     options,
     rng,
     now,

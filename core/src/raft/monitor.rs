@@ -17,7 +17,7 @@ use super::link::ReportedLink;
 use super::relay::RelayState;
 use super::samples::Samples;
 use super::{Body, Raft, RaftRole, Ready};
-use crate::types::{Index, Instant, NodeId};
+use crate::basics::{Index, Instant, NodeId};
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
@@ -59,7 +59,7 @@ pub(super) struct HealthMonitor {
     pub(super) handover: HandoverState,
 }
 
-crate::code::code!(struct HealthMonitor {
+code!(struct HealthMonitor {
     due,
     links,
     writes,
@@ -88,7 +88,7 @@ pub(super) struct Pursuit {
     pub(super) before: Duration,
 }
 
-crate::code::code!(struct Pursuit { start, target, wait, before });
+code!(struct Pursuit { start, target, wait, before });
 
 impl Pursuit {
     fn review(&mut self, reached: u64, ahead: u64, passed: Duration) {

@@ -2,9 +2,9 @@
 //! is durable.
 
 use super::{Body, Message, Raft, RaftRole, Ready};
-use crate::entry::{Entry, HardState, Payload, Write};
-use crate::limits::FORWARDED_MAX;
-use crate::types::{Index, Instant, Mark, NodeId, Term};
+use crate::basics::limits::FORWARDED_MAX;
+use crate::basics::{Index, Instant, Mark, NodeId, Term};
+use crate::command::{Entry, HardState, Payload, Write};
 use alloc::vec::Vec;
 
 impl Raft {

@@ -1,7 +1,7 @@
 //! The replication progress of one peer, as its leader tracks it.
 
 use super::flow::FollowerPace;
-use crate::types::{Index, Instant};
+use crate::basics::{Index, Instant};
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
@@ -17,7 +17,7 @@ pub enum Feed {
     Snapshot(Index),
 }
 
-crate::code::code!(enum Feed { 1 Probe, 2 Stream, 3 Snapshot(to) });
+code!(enum Feed { 1 Probe, 2 Stream, 3 Snapshot(to) });
 
 /// The progress of one peer.
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ pub struct Progress {
     pub(super) pace: FollowerPace,
 }
 
-crate::code::code!(struct Progress {
+code!(struct Progress {
     matched,
     next,
     feed,
@@ -71,7 +71,7 @@ pub(super) struct Window {
     pub(super) bytes: usize,
 }
 
-crate::code::code!(struct Window { appends, bytes });
+code!(struct Window { appends, bytes });
 
 impl Progress {
     pub(super) fn new(next: Index, window: Window) -> Progress {

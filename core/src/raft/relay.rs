@@ -10,8 +10,8 @@ use super::extension::{Extension, PeerReport};
 use super::link::ReportedLink;
 use super::monitor::{BETTER_FACTOR, STABLE_REVIEWS, TROUBLE_REVIEWS};
 use super::{Body, Raft, RaftRole, Ready};
-use crate::entry::Entry;
-use crate::types::{Index, Instant, NodeId, Term};
+use crate::basics::{Index, Instant, NodeId, Term};
+use crate::command::Entry;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
@@ -30,7 +30,7 @@ pub(super) struct RelayState {
     pub(super) needed_after: Option<Index>,
 }
 
-crate::code::code!(struct RelayState { peer, cut_off, stuck, acknowledged, calm, needed_after });
+code!(struct RelayState { peer, cut_off, stuck, acknowledged, calm, needed_after });
 
 /// A peer's request for committed entries. One message is in flight at a time.
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,7 +46,7 @@ pub(super) enum Fetch {
     },
 }
 
-crate::code::code!(enum Fetch { 1 None, 2 Wanted { after }, 3 Sent { last, at } });
+code!(enum Fetch { 1 None, 2 Wanted { after }, 3 Sent { last, at } });
 
 impl Fetch {
     pub(super) fn on_report(&mut self, report: &PeerReport) {

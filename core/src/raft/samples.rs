@@ -18,7 +18,7 @@ pub(super) struct Samples {
     is_long: bool,
 }
 
-crate::code::code!(struct Samples { kept, pending, typical, is_long });
+code!(struct Samples { kept, pending, typical, is_long });
 
 impl Samples {
     pub(super) fn measure(&mut self, span: Duration) {

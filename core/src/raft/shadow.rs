@@ -1,7 +1,7 @@
-//! What a [shadow](crate::shadow) does unlike other learners.
+//! What a [shadow](crate::membership::shadow) does unlike other learners.
 
 use super::{Body, Raft};
-use crate::types::{Index, NodeId};
+use crate::basics::{Index, NodeId};
 use bytes::Bytes;
 
 impl Raft {

@@ -3,8 +3,8 @@
 use super::extension::{Candidacy, PeerReport};
 use super::link::ReportedLink;
 use super::{Raft, RaftRole};
-use crate::limits::LEADER_PRIORITY_DEFAULT;
-use crate::types::{Index, NodeId};
+use crate::basics::limits::LEADER_PRIORITY_DEFAULT;
+use crate::basics::{Index, NodeId};
 use core::cmp::Reverse;
 use core::time::Duration;
 

@@ -1,7 +1,7 @@
 //! How a member answers requests for its vote (Raft §5.2, §5.4.1).
 
 use super::{Body, Message, Raft, RaftRole};
-use crate::types::{Index, NodeId, Term};
+use crate::basics::{Index, NodeId, Term};
 
 impl Raft {
     /// Grants at most one vote in a term, and only to a candidate whose log is at least as up to

@@ -2,9 +2,9 @@
 
 use super::login::is_same_entry;
 use super::overlap::Divergence;
-use crate::entry::{EntryKind, HardState, RawEntry};
+use crate::basics::{Index, NodeId, Term};
+use crate::command::{EntryKind, HardState, RawEntry};
 use crate::storage::planner::Recovered;
-use crate::types::{Index, NodeId, Term};
 
 /// The most entries that the member's own log takes from etcd's. They are all in memory then, whereas an import
 /// streams them.

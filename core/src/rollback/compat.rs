@@ -2,9 +2,9 @@
 
 use super::choice::{CopyChoice, EtcdOutline, NewestCopy, choose_copy};
 use super::overlap::Divergence;
-use crate::entry::{HardState, RawEntry};
+use crate::basics::{Index, NodeId, Term};
+use crate::command::{HardState, RawEntry};
 use crate::storage::planner::Recovered;
-use crate::types::{Index, NodeId, Term};
 use alloc::vec::Vec;
 
 /// What etcd's files hold.

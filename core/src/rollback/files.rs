@@ -1,9 +1,9 @@
 //! etcd's files, and the operations on them. Their bytes are the business of `proto/wire`.
 
-use crate::entry::{HardState, RawEntry};
+use crate::basics::{Index, Term};
+use crate::command::{HardState, RawEntry};
 use crate::raft::Configuration;
-use crate::storage::state::Checkpoint;
-use crate::types::{Index, Term};
+use crate::store::Checkpoint;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;

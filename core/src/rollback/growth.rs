@@ -5,10 +5,9 @@
 //! background, and may come after the end of the replay.
 
 use super::renewal::{RECORD_OVERHEAD, record_bytes};
-use crate::command::{Command, Op, Put, Txn};
-use crate::entry::Entry;
-use crate::limits::PAGE;
-use crate::mvcc::KvView;
+use crate::basics::limits::PAGE;
+use crate::command::{Command, Entry, Op, Put, Txn};
+use crate::store::mvcc::KvView;
 
 /// etcd ends a leaf that has two records when the next one would take it beyond this.
 const LEAF_BYTES: u64 = PAGE as u64 * 9 / 10;

@@ -2,7 +2,7 @@
 
 use super::files::EtcdOp;
 use crate::storage::disk_budget::Shortfall;
-use crate::storage::state::Checkpoint;
+use crate::store::Checkpoint;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 

@@ -4,9 +4,8 @@
 //! changes nothing. In protobuf a later field overrides an earlier one, so the original is still there, and a start
 //! gets it back. An empty entry would lose it, and a leader of etcd goes through all its leases for each empty entry.
 
-use crate::auth::Request;
-use crate::command::Command;
-use crate::entry::{Entry, RawEntry};
+use crate::command::{Command, Entry, RawEntry};
+use crate::store::auth::Request;
 
 /// An `InternalRaftRequest` that spells out `header { ID: 0 }` and `authenticate { name: "", simple_token: "" }`. No
 /// user has that name, and no client waits for that id.

@@ -1,10 +1,11 @@
 //! Compares a member's state with etcd's database where their histories overlap. Equal logs do not prove equal
 //! results: etcd may have executed an entry differently, and its database has no checksums.
 
-use crate::auth::{Auth, Role};
-use crate::mvcc::{KvView, Stored, record};
-use crate::storage::state::{Checkpoint, LeaseRecord};
-use crate::types::{Index, Revision};
+use crate::basics::{Index, Revision};
+use crate::store::Checkpoint;
+use crate::store::auth::{Auth, Role};
+use crate::store::lease::LeaseRecord;
+use crate::store::mvcc::{KvView, Stored, record};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -140,11 +141,10 @@ fn has_same_passwords(one: &Auth, other: &Auth) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::Request;
-    use crate::command::{Command, Put};
-    use crate::entry::{Entry, Payload, Proposal};
+    use crate::basics::{LeaseId, NodeId, Term, Ticket};
+    use crate::command::{Command, Entry, Payload, Proposal, Put};
     use crate::node::{EntryReplay, idle_config};
-    use crate::types::{LeaseId, NodeId, Term, Ticket};
+    use crate::store::auth::Request;
     use alloc::boxed::Box;
     use alloc::string::String;
     use alloc::sync::Arc;

@@ -3,8 +3,8 @@
 //! A renewal writes the whole store however little has changed, and a rollback does not need it: etcd replays its
 //! log. But all that the replay adds (`growth.rs`) has to fit under the quota.
 
-use crate::limits::PAGE;
-use crate::mvcc::KvView;
+use crate::basics::limits::PAGE;
+use crate::store::mvcc::KvView;
 use core::time::Duration;
 
 pub(super) const AGE_MIN: Duration = Duration::from_secs(5);

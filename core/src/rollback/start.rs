@@ -3,9 +3,9 @@
 use super::files::{EtcdFile, EtcdOp, EtcdRecord};
 use super::login::for_etcd;
 use super::planner::EtcdFilesEnd;
-use crate::entry::{Entry, HardState};
-use crate::storage::state::Checkpoint;
-use crate::types::{Index, NodeId, Term};
+use crate::basics::{Index, NodeId, Term};
+use crate::command::{Entry, HardState};
+use crate::store::Checkpoint;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;

@@ -1,18 +1,16 @@
 //! The plans of the way back, step by step.
 
 use super::*;
-use crate::auth::Request;
-use crate::command::{AlarmKind, Command};
-use crate::entry::{Entry, EntryKind, HardState, Payload, Proposal, RawEntry, Write};
-use crate::members::Cluster;
-use crate::mvcc::Store;
-use crate::node::Restored;
-use crate::output::Output;
+use crate::basics::{Index, Instant, LeaseId, Mark, NodeId, Term, Ticket};
+use crate::command::{
+    AlarmKind, Command, Entry, EntryKind, HardState, Payload, Proposal, RawEntry, Write,
+};
+use crate::node::Output;
 use crate::storage::disk::Lane;
 use crate::storage::planner::Recovered;
-use crate::storage::state::Checkpoint;
-use crate::types::{Index, Instant, LeaseId, Mark, NodeId, Term, Ticket};
-use crate::view::View;
+use crate::store::auth::Request;
+use crate::store::mvcc::Store;
+use crate::store::{Checkpoint, Cluster, Restored, View};
 use alloc::sync::Arc;
 use core::time::Duration;
 use std::format;

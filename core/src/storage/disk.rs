@@ -3,7 +3,7 @@
 //! The planner decides on bytes and order, and a runtime executes the operations. [`File::name`]
 //! gives the path of each file inside the data directory.
 
-use crate::limits::{PAGE, SECTOR};
+use crate::basics::limits::{PAGE, SECTOR};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -6,7 +6,7 @@
 
 use super::disk::File;
 use super::planner::layout::FileOptions;
-use crate::limits::FIRST_SEGMENT_BYTES;
+use crate::basics::limits::FIRST_SEGMENT_BYTES;
 use core::fmt;
 
 /// A new file takes at most one part in so many of the room, so that none holds unused space that others lack.

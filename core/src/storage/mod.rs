@@ -5,13 +5,9 @@
 //!                         ├─► planner ─► operations of disk, within disk_budget
 //!   checkpoints ─► state ─┘
 //! ```
-//!
-//! Other crates reach these modules at the top of this one.
 
 pub mod disk;
-#[doc(hidden)]
 pub mod disk_budget;
 pub mod planner;
-pub(crate) mod spill;
 pub mod state;
 pub mod wal;

@@ -26,22 +26,34 @@ pub use space::RollbackClaim;
 use super::disk::{Damage, DiskOp, File, Lane};
 use super::disk_budget::{Demand, FreeSpace, SpacePriority};
 use super::state::image::CheckpointImage;
-use super::state::{Checkpoint, ReceivedChunk, Reception, Receptions, ScrubRead, StateFiles};
+use super::state::{ReceivedChunk, Reception, Receptions, ScrubRead, StateFiles};
 use super::wal::LogPlanner;
-use crate::command::{Command, Refusal};
-use crate::entry::Write;
-use crate::limits::STEP_WORK_MAX;
-use crate::mvcc::{Chunk, DamagedChunk};
-use crate::types::{Index, Instant, Mark, Term};
+use crate::basics::limits::STEP_WORK_MAX;
+use crate::basics::{Index, Instant, Mark, Term};
+use crate::command::{self, Command, Refusal, Write};
+use crate::store::Checkpoint;
+use crate::store::mvcc::{Chunk, DamagedChunk};
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use space::SpaceLedger;
 
-#[deprecated(note = "renamed to `FileOptions`")]
-#[doc(hidden)]
-pub type Options = FileOptions;
+/// What [`Planner::review_space`] has found. The driver converts it into an [`Input`](crate::Input) for the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpaceEvent {
+    /// The disk has no room for more data.
+    Full,
+    /// The disk has room again.
+    Freed,
+    /// The disk is short of space that a checkpoint would free.
+    Reclaim {
+        /// Whether dead versions take much of it.
+        defragments: bool,
+    },
+    /// Whether writes have to wait until the member has freed space.
+    HoldsWrites(bool),
+}
 
 /// The most chunks in one report of a checkpoint. The driver maps each of them.
 const REPORTED_MAX: usize = STEP_WORK_MAX as usize / 2;
@@ -184,7 +196,7 @@ impl Planner {
     /// kept for what reads need, such as elections, so commands that add data are refused.
     #[must_use]
     pub fn refusal(&self, command: &Command) -> Option<Refusal> {
-        (self.is_disk_full && crate::node::adds_data(command)).then_some(Refusal::NoSpace)
+        (self.is_disk_full && command::adds_data(command)).then_some(Refusal::NoSpace)
     }
 
     /// Keeps the log's entries after `after` for an archive, even those that a checkpoint covers,

@@ -1,6 +1,6 @@
 //! The configuration of a watch hub.
 
-use crate::limits::{
+use crate::basics::limits::{
     GRPC_OVERHEAD_BYTES, REQUEST_BYTES_MAX, WATCH_ANSWER_BYTES, WATCH_CATCH_UP_MAX,
     WATCH_PROGRESS_INTERVAL, WATCH_SCAN_MAX,
 };

@@ -5,8 +5,8 @@
 //! memory. All responses that are polled together share them.
 
 use super::{Delivery, WatchResponse};
+use crate::basics::Revision;
 use crate::command::{Event, Record};
-use crate::types::Revision;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 

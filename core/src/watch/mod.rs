@@ -39,16 +39,9 @@ pub use router::{Coverage, Router};
 pub use stored::{EventSpan, Outgoing, StoredDelivery, StoredResponse};
 
 use crate::command::{Event, Keys};
-use crate::output::Batch;
+use crate::store::Batch;
 use alloc::string::String;
 use alloc::sync::Arc;
-
-#[deprecated(note = "renamed to `WatchResponse`")]
-#[doc(hidden)]
-pub type Answer = WatchResponse;
-#[deprecated(note = "renamed to `HubConfig`")]
-#[doc(hidden)]
-pub type Config = HubConfig;
 
 /// Identifies a client's watch stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

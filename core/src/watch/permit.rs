@@ -7,11 +7,11 @@
 use super::WatchResponse;
 use super::hub::Hub;
 use super::stream::{WatchState, Watcher};
-use crate::auth::{Auth, Identity};
+use crate::basics::Index;
+use crate::basics::steps::Pace;
 use crate::command::Keys;
-use crate::steps::Pace;
-use crate::types::Index;
-use crate::view::View;
+use crate::store::View;
+use crate::store::auth::{Auth, Identity};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
@@ -196,11 +196,11 @@ impl Watcher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::{Access, Permission, ROOT, Request};
+    use crate::basics::{Instant, Term};
     use crate::command::Put;
-    use crate::mvcc::Store;
-    use crate::output::Batch;
-    use crate::types::{Instant, Term};
+    use crate::store::Batch;
+    use crate::store::auth::{Access, Permission, ROOT, Request};
+    use crate::store::mvcc::Store;
     use crate::watch::{HubConfig, HubInput, Outgoing, StreamId, Watch};
     use alloc::sync::Arc;
     use alloc::{format, vec};
@@ -407,7 +407,9 @@ mod tests {
             let batch = member.apply(&requests);
             member.step(batch);
         }
-        crate::steps::at_once(async |pace| member.hub.report_resume_points(pace, STREAM).await);
+        crate::basics::steps::at_once(async |pace| {
+            member.hub.report_resume_points(pace, STREAM).await
+        });
         let Some(Outgoing::Whole(point)) = member.hub.poll_within(|_| true) else {
             panic!("it gets a resume point");
         };

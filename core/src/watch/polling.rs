@@ -10,8 +10,8 @@
 
 use super::WatchResponse;
 use super::hub::Hub;
-use crate::steps::Pace;
-use crate::types::Instant;
+use crate::basics::Instant;
+use crate::basics::steps::Pace;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;

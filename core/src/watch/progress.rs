@@ -3,7 +3,7 @@
 use super::hub::{Hub, NO_WATCH};
 use super::stream::{WatchState, Watcher};
 use super::{StreamId, WatchResponse};
-use crate::steps::Pace;
+use crate::basics::steps::Pace;
 use alloc::vec::Vec;
 use core::mem;
 

@@ -4,9 +4,9 @@
 //! from the newest one. So that a compaction does not take them from a client that is reading, the state before
 //! it is kept for a limited time, unless writes need the disk space of its files.
 
-use crate::limits::{WATCH_GRACE, WATCH_GRACE_STATES};
-use crate::mvcc::KvView;
-use crate::types::Instant;
+use crate::basics::Instant;
+use crate::basics::limits::{WATCH_GRACE, WATCH_GRACE_STATES};
+use crate::store::mvcc::KvView;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 

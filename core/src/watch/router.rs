@@ -2,8 +2,8 @@
 
 use super::index::{IndexSlot, WatchIndex};
 use super::slab::Slab;
+use crate::basics::limits::WATCH_STEP_MAX;
 use crate::command::{Event, Keys};
-use crate::limits::WATCH_STEP_MAX;
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
 
@@ -111,7 +111,7 @@ impl Router {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{LeaseId, Revision};
+    use crate::basics::{LeaseId, Revision};
     use std::collections::BTreeSet;
     use std::vec::Vec;
 

@@ -1,6 +1,6 @@
 //! A slab: stores values under small, stable numbers, which are used as references.
 
-use crate::steps::VisitMeter;
+use crate::basics::steps::VisitMeter;
 use alloc::vec::Vec;
 
 /// The slots lie in pages of this many, so that one more value never moves all others.

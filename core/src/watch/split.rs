@@ -1,8 +1,8 @@
 //! Splits events into responses. A revision is split only if the client allows it.
 
 use super::{HubConfig, Watch};
+use crate::basics::varint;
 use crate::command::Event;
-use crate::varint;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -144,7 +144,7 @@ fn field_size(len: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Revision;
+    use crate::basics::Revision;
     use alloc::vec;
     use bytes::Bytes;
 
@@ -187,7 +187,7 @@ mod tests {
     fn event(main: i64, tombstone: bool, len: usize, prev: Option<usize>) -> Event {
         let zeros = |len| Bytes::from(vec![0; len]);
         let (record, prev) = (zeros(len), prev.map(zeros));
-        let (revision, lease_before) = (Revision { main, sub: 0 }, crate::types::LeaseId::NONE);
+        let (revision, lease_before) = (Revision { main, sub: 0 }, crate::basics::LeaseId::NONE);
         Event { revision, tombstone, key: zeros(1), record, prev, lease_before }
     }
 

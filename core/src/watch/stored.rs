@@ -6,9 +6,9 @@
 use super::readable::{ReadableStates, Readers};
 use super::split::{ANSWER_COST, SplitOptions};
 use super::{Delivery, StreamId, Watch, WatchResponse};
+use crate::basics::Revision;
 use crate::command::{Event, Keys, Refusal};
-use crate::mvcc::KvView;
-use crate::types::Revision;
+use crate::store::mvcc::KvView;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

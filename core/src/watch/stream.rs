@@ -4,7 +4,7 @@ use super::index::IndexSlot;
 use super::intervals::mix;
 use super::polling::StreamPolling;
 use super::{StreamId, Watch, WatchPermit};
-use crate::types::Instant;
+use crate::basics::Instant;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 

@@ -2,11 +2,10 @@
 
 use crate::disk::recover;
 use crate::model::{World, options, payload};
-use keel_core::disk::{DiskOp, File, Lane};
-use keel_core::entry::{HardState, Write};
-use keel_core::mvcc::Chunk;
-use keel_core::state::image::ImageChunk;
-use keel_core::types::{Index, Mark, NodeId, Term};
+use keel_core::storage::disk::{DiskOp, File, Lane};
+use keel_core::storage::state::image::ImageChunk;
+use keel_core::store::mvcc::Chunk;
+use keel_core::{HardState, Index, Mark, NodeId, Term, Write};
 
 /// The bytes of a write, without the zeros that fill its last page.
 fn data_bytes(op: &DiskOp) -> usize {

@@ -7,11 +7,10 @@ use keel_core::archive::{
     ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask, CheckpointFolder, RunName,
     SnapshotInfo, TaskResult, Timeline, cluster_folder, decode_run, run_with,
 };
-use keel_core::disk::{File, Lane};
-use keel_core::entry::{HardState, Write};
-use keel_core::planner::Planner;
-use keel_core::types::{Index, Instant, Mark, NodeId, Term};
-use keel_core::wal::{CommittedEntries, LogCursor, LogSource, Unreadable};
+use keel_core::storage::disk::{File, Lane};
+use keel_core::storage::planner::Planner;
+use keel_core::storage::wal::{CommittedEntries, LogCursor, LogSource, Unreadable};
+use keel_core::{HardState, Index, Instant, Mark, NodeId, Term, Write};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

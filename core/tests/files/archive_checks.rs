@@ -7,7 +7,7 @@ use keel_core::archive::{
     ArchiveEvent, ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveSweep, ArchiveTask, EntryGap,
     Heartbeat, TaskResult,
 };
-use keel_core::types::{Index, Instant, NodeId};
+use keel_core::{Index, Instant, NodeId};
 use std::ops::Range;
 use std::time::Duration;
 

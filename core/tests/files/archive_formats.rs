@@ -6,7 +6,7 @@ use keel_core::archive::{
     ArchiveEvent, ArchiveOptions, ArchivePlanner, COMPRESSED_RUN_HEADER, Compress, RunName,
     decode_run, run_before,
 };
-use keel_core::types::{Index, Instant, NodeId};
+use keel_core::{Index, Instant, NodeId};
 
 /// Servers read no object, so only the sizes matter.
 const SHRINKS: Compress = |plain, _| Some(vec![0; plain.len() / 10]);

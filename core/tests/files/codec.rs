@@ -4,16 +4,16 @@
 use crate::model::options;
 use bytes::Bytes;
 use keel_core::command::AlarmKind;
-use keel_core::disk::File;
 use keel_core::members::{Cluster, Member};
-use keel_core::planner::Recovery;
 use keel_core::raft::Configuration;
-use keel_core::state::LeaseRecord;
-use keel_core::state::codec::{
+use keel_core::storage::disk::File;
+use keel_core::storage::planner::Recovery;
+use keel_core::storage::state::codec::{
     decode_alarms, decode_cluster, decode_config, decode_leases, encode_alarms, encode_cluster,
     encode_config, encode_leases,
 };
-use keel_core::types::{LeaseId, NodeId};
+use keel_core::store::lease::LeaseRecord;
+use keel_core::{LeaseId, NodeId};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;

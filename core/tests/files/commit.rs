@@ -3,9 +3,8 @@
 use crate::damage::{append, commit};
 use crate::disk::{Dice, Keep, recover};
 use crate::model::{World, options, payload};
-use keel_core::disk::Lane;
-use keel_core::entry::{Entry, Payload, Write};
-use keel_core::types::{Index, Instant, Term};
+use keel_core::storage::disk::Lane;
+use keel_core::{Entry, Index, Instant, Payload, Term, Write};
 use std::sync::Arc;
 
 /// The seal falls on each place of a segment, and into the header of the next one.

@@ -3,11 +3,10 @@
 
 use crate::disk::{Dice, Keep, recover};
 use crate::model::{World, entry, options, payload, roomy_options};
-use keel_core::disk::{File, Lane};
-use keel_core::entry::{HardState, Write};
-use keel_core::planner::FileOptions;
-use keel_core::state::image::ImageChunk;
-use keel_core::types::{Index, Mark, NodeId, Term};
+use keel_core::storage::disk::{File, Lane};
+use keel_core::storage::planner::FileOptions;
+use keel_core::storage::state::image::ImageChunk;
+use keel_core::{HardState, Index, Mark, NodeId, Term, Write};
 
 /// An operation of the sequence.
 #[derive(Clone, Copy)]

@@ -4,11 +4,10 @@
 use crate::disk::{Dice, Disk, Keep, SECTOR, recover, salvaged};
 use crate::model::{World, entry, options, payload};
 use keel_core::command::{Command, Put, Refusal};
-use keel_core::disk::{DiskOp, File, Lane};
-use keel_core::entry::{HardState, Write};
-use keel_core::state::image::ImageChunk;
-use keel_core::types::{Index, Instant, Term};
-use keel_core::wal::held;
+use keel_core::storage::disk::{DiskOp, File, Lane};
+use keel_core::storage::state::image::ImageChunk;
+use keel_core::storage::wal::held;
+use keel_core::{HardState, Index, Instant, Term, Write};
 use std::collections::BTreeSet;
 
 pub(crate) fn append(world: &mut World, term: u64, count: u64, len: usize) {

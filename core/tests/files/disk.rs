@@ -2,8 +2,8 @@
 //! the new data, a mixture, or garbage.
 
 use bytes::Bytes;
-use keel_core::disk::{Damage, DiskOp, File, Lane, SEGMENT_ZEROS};
-use keel_core::planner::{
+use keel_core::storage::disk::{Damage, DiskOp, File, Lane, SEGMENT_ZEROS};
+use keel_core::storage::planner::{
     Done, FileOptions, Plan, Planner, Recovered, Recovery, Salvaged, salvage,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -19,16 +19,15 @@
 use crate::disk::{Dice, Disk, Keep, recover};
 use crate::model::{entry, payload, roomy_options};
 use bytes::Bytes;
-use keel_core::disk::{DiskOp, File, Lane};
-use keel_core::entry::{HardState, Write};
 use keel_core::members::Cluster;
-use keel_core::planner::{Done, Plan, Planner};
 use keel_core::raft::Configuration;
-use keel_core::state::codec::{
+use keel_core::storage::disk::{DiskOp, File, Lane};
+use keel_core::storage::planner::{Done, Plan, Planner};
+use keel_core::storage::state::codec::{
     encode_alarms, encode_auth, encode_cluster, encode_config, encode_leases,
 };
-use keel_core::state::image::{CheckpointImage, ImageChunk};
-use keel_core::types::{Index, Mark, NodeId, Term};
+use keel_core::storage::state::image::{CheckpointImage, ImageChunk};
+use keel_core::{HardState, Index, Mark, NodeId, Term, Write};
 use std::fmt::Write as _;
 use std::path::Path;
 

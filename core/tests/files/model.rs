@@ -3,19 +3,21 @@
 
 use crate::disk::{Dice, Disk, Keep, Runner, recover};
 use bytes::Bytes;
-use keel_core::auth::Auth;
 use keel_core::command::Command;
-use keel_core::disk::{Damage, Lane};
-use keel_core::entry::{Entry, EntryKind, HardState, Payload, Proposal, RawEntry, Write};
 use keel_core::members::{Cluster, Member};
-use keel_core::planner::{Done, FileOptions, Planner, Recovered};
 use keel_core::raft::Configuration;
-use keel_core::state::LeaseRecord;
-use keel_core::state::codec::{
+use keel_core::storage::disk::{Damage, Lane};
+use keel_core::storage::planner::{Done, FileOptions, Planner, Recovered};
+use keel_core::storage::state::codec::{
     encode_alarms, encode_auth, encode_cluster, encode_config, encode_leases,
 };
-use keel_core::state::image::{CheckpointImage, ImageChunk};
-use keel_core::types::{Index, LeaseId, Mark, NodeId, Term, Ticket};
+use keel_core::storage::state::image::{CheckpointImage, ImageChunk};
+use keel_core::store::auth::Auth;
+use keel_core::store::lease::LeaseRecord;
+use keel_core::{
+    Entry, EntryKind, HardState, Index, LeaseId, Mark, NodeId, Payload, Proposal, RawEntry, Term,
+    Ticket, Write,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -2,10 +2,9 @@
 
 use crate::disk::recover;
 use crate::model::{World, entry, options, payload};
-use keel_core::disk::DiskOp;
-use keel_core::entry::{HardState, Write};
-use keel_core::planner::{FileOptions, Plan};
-use keel_core::types::Index;
+use keel_core::storage::disk::DiskOp;
+use keel_core::storage::planner::{FileOptions, Plan};
+use keel_core::{HardState, Index, Write};
 
 /// Queues an entry. Equal indexes get equal bytes, so a stale batch would continue the chain of checksums.
 fn append(world: &mut World) {

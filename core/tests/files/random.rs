@@ -3,10 +3,9 @@
 
 use crate::disk::{Dice, Keep, recover, salvaged};
 use crate::model::{World, entry, options, payload, roomy_options};
-use keel_core::disk::Lane;
-use keel_core::entry::{HardState, Write};
-use keel_core::state::image::ImageChunk;
-use keel_core::types::{Index, NodeId, Term};
+use keel_core::storage::disk::Lane;
+use keel_core::storage::state::image::ImageChunk;
+use keel_core::{HardState, Index, NodeId, Term, Write};
 use proptest::prelude::*;
 
 fn write(world: &World, dice: &mut Dice) -> Write {

@@ -1,18 +1,17 @@
 //! The space that a member's files take, in the sizes of a server.
 
+use keel_core::basics::Rng;
 use keel_core::command::{Delete, Put};
-use keel_core::disk::{DiskOp, File, Lane};
-use keel_core::disk_budget::FreeSpace;
-use keel_core::entry::{HardState, Write};
-use keel_core::mvcc::{Chunk, Compaction, Store};
 use keel_core::node::still;
-use keel_core::planner::{FileOptions, Planner};
-use keel_core::rng::Rng;
-use keel_core::state::Checkpoint;
-use keel_core::state::image::ImageChunk;
-use keel_core::types::{Index, Mark, NodeId, Term};
-use keel_core::wal::GroupCommit;
-use keel_core::{Boot, Input, Instant, Keys, View};
+use keel_core::storage::disk::{DiskOp, File, Lane};
+use keel_core::storage::disk_budget::FreeSpace;
+use keel_core::storage::planner::{FileOptions, Planner};
+use keel_core::storage::state::image::ImageChunk;
+use keel_core::storage::wal::GroupCommit;
+use keel_core::store::mvcc::{Chunk, Compaction, Store};
+use keel_core::{
+    Boot, Checkpoint, HardState, Index, Input, Instant, Keys, Mark, NodeId, Term, View, Write,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,8 +86,8 @@ impl Member {
             // This disk has no bytes, so the chunk is one that the store lacks.
             store.adopt(&Chunk { number: u64::MAX, version: 1, bytes: Bytes::new() });
         }
-        for input in self.planner.review_space(self.now, free, &self.view(store), <_>::default()) {
-            let Input::ReclaimDisk { defragments } = input else { continue };
+        for event in self.planner.review_space(self.now, free, &self.view(store), <_>::default()) {
+            let Input::ReclaimDisk { defragments } = event.into() else { continue };
             let mut next = defragments.then_some(0);
             while let Some(chunk) = next {
                 next = store.defragment_step(chunk, 128);

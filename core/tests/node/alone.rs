@@ -3,12 +3,12 @@
 use crate::lone_member::{ME, SECOND, World, config};
 use bytes::Bytes;
 use keel_core::command::{AlarmAction, AlarmKind, Command, Delete, Keys, Op, Put, Txn};
-use keel_core::entry::EntryKind;
 use keel_core::members::Member;
 use keel_core::node::{AutoCompaction, Config};
 use keel_core::raft::{Change, ChangeStep};
 use keel_core::{
-    Index, Input, LeaseId, NodeId, Note, Order, Output, Proposal, Refusal, Reply, Term, Ticket,
+    EntryKind, Index, Input, LeaseId, NodeId, Note, Order, Output, Proposal, Refusal, Reply, Term,
+    Ticket,
 };
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,16 +2,15 @@
 //! entries or not.
 
 use crate::{ELECTION, ME, boot, config};
-use keel_core::auth::{Request, Token};
 use keel_core::command::Command;
-use keel_core::entry::{Entry, Payload, Proposal};
 use keel_core::members::Member;
-use keel_core::mvcc::Store;
-use keel_core::node::{Config, Node, Restored};
+use keel_core::node::{Config, Node};
 use keel_core::raft::{Body, Change, ChangeStep, Configuration, Message};
+use keel_core::store::auth::{Request, Token};
+use keel_core::store::mvcc::Store;
 use keel_core::{
-    Index, Input, Instant, LeaseId, Mark, NodeId, Note, Order, Output, Refusal, Reply, Resources,
-    Term, Ticket,
+    Entry, Index, Input, Instant, LeaseId, Mark, NodeId, Note, Order, Output, Payload, Proposal,
+    Refusal, Reply, Resources, Restored, Term, Ticket,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;

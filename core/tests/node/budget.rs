@@ -3,12 +3,12 @@
 use crate::{ELECTION, boot, config};
 use bytes::Bytes;
 use keel_core::command::{Command, Op, Put, Txn};
-use keel_core::entry::{Entry, Payload, Proposal};
 use keel_core::limits::PROPOSED_BYTES_LAGGING;
 use keel_core::node::{Config, Node};
 use keel_core::raft::{Body, Message};
 use keel_core::{
-    Index, Input, Instant, Mark, NodeId, Order, Output, Refusal, Resources, Term, Ticket,
+    Entry, Index, Input, Instant, Mark, NodeId, Order, Output, Payload, Proposal, Refusal,
+    Resources, Term, Ticket,
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -2,10 +2,9 @@
 
 use crate::{ELECTION, ME, boot, config};
 use keel_core::command::{AlarmAction, AlarmKind, Command};
-use keel_core::entry::Proposal;
 use keel_core::node::{Config, Node};
 use keel_core::raft::{Body, Hint, Message};
-use keel_core::{Index, Input, Instant, NodeId, Output, Resources, Term, Ticket};
+use keel_core::{Index, Input, Instant, NodeId, Output, Proposal, Resources, Term, Ticket};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,11 +3,11 @@
 
 use crate::{boot, config};
 use keel_core::command::{Command, Put};
-use keel_core::entry::{Entry, Payload, Proposal};
 use keel_core::node::Node;
 use keel_core::raft::{Body, Message};
 use keel_core::{
-    Index, Input, Instant, LeaseId, NodeId, Output, Refusal, Reply, Resources, Term, Ticket,
+    Entry, Index, Input, Instant, LeaseId, NodeId, Output, Payload, Proposal, Refusal, Reply,
+    Resources, Term, Ticket,
 };
 use std::sync::Arc;
 

@@ -6,8 +6,8 @@ use keel_core::command::{
     Command, Compare, Delete, Keys, Op, Operand, Put, Range, Relation, SortOrder, SortTarget, Txn,
 };
 use keel_core::limits::STEP_KEYS;
-use keel_core::mvcc::{Compaction, RecordList, Store};
 use keel_core::node::Config;
+use keel_core::store::mvcc::{Compaction, RecordList, Store};
 use keel_core::{Input, LeaseId, Order, Refusal, Reply};
 use proptest::prelude::*;
 use proptest::sample::select;

@@ -2,16 +2,14 @@
 //! time passes.
 
 use bytes::Bytes;
-use keel_core::auth::Token;
 use keel_core::command::{Command, Keys, Put, Range};
-use keel_core::entry::{HardState, Write};
 use keel_core::members::Member;
 use keel_core::node::{Boot, Config, Node};
 use keel_core::raft::{Change, ChangeStep};
-use keel_core::state::Checkpoint;
+use keel_core::store::auth::Token;
 use keel_core::{
-    Entry, Index, Input, Instant, LeaseId, Mark, NodeId, Note, Order, Output, Payload, Proposal,
-    Refusal, Reply, Resources, Term, Ticket,
+    Checkpoint, Entry, HardState, Index, Input, Instant, LeaseId, Mark, NodeId, Note, Order,
+    Output, Payload, Proposal, Refusal, Reply, Resources, Term, Ticket, Write,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;

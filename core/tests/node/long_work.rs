@@ -2,15 +2,15 @@
 
 use crate::{boot, config};
 use bytes::Bytes;
-use keel_core::auth::{Auth, Request, Use, User};
 use keel_core::command::{Command, Delete, Keys, Put};
-use keel_core::mvcc::{Chunk, Store};
-use keel_core::node::{Node, Restored};
+use keel_core::node::Node;
 use keel_core::raft::{Body, Configuration, Message};
-use keel_core::state::{Checkpoint, LeaseRecord};
+use keel_core::store::auth::{Auth, Request, Use, User};
+use keel_core::store::lease::LeaseRecord;
+use keel_core::store::mvcc::{Chunk, Store};
 use keel_core::{
-    Entry, Index, Input, Instant, LeaseId, Mark, NodeId, Order, Output, Payload, Proposal, Reply,
-    Resources, Term, Ticket, View,
+    Checkpoint, Entry, Index, Input, Instant, LeaseId, Mark, NodeId, Order, Output, Payload,
+    Proposal, Reply, Resources, Restored, Term, Ticket, View,
 };
 use std::sync::Arc;
 

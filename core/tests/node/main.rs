@@ -15,11 +15,10 @@ mod replay;
 mod reports;
 mod shadow;
 
-use keel_core::entry::{Entry, HardState, Payload};
 use keel_core::members::Member;
 use keel_core::node::{AutoCompaction, Boot, Config};
 use keel_core::raft::{Change, ChangeStep};
-use keel_core::{Index, NodeId, Term};
+use keel_core::{Entry, HardState, Index, NodeId, Payload, Term};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
 //! A node with more leases than one step takes: no step is long, and the results are those of one long step.
 
 use crate::lone_member::{SECOND, World, config};
-use keel_core::auth::{Access, Denial, Identity, Permission, Request, Use};
 use keel_core::command::{Command, Put};
-use keel_core::lease::Lessor;
 use keel_core::limits::STEP_WORK_MAX;
 use keel_core::node::Config;
+use keel_core::store::auth::{Access, Denial, Identity, Permission, Request, Use};
+use keel_core::store::lease::Lessor;
 use keel_core::{Input, LeaseId, Order, Reply, Ticket};
 
 const LEASES: i64 = 20_000;

@@ -2,14 +2,14 @@
 
 use crate::lone_member::{ME, World, config};
 use bytes::Bytes;
-use keel_core::auth::{ROOT, Request, Token};
-use keel_core::autopilot::DesiredMembership;
 use keel_core::command::{AlarmAction, AlarmKind, Command, Put};
 use keel_core::limits::NAME_BYTES_MAX;
-use keel_core::mvcc::Chunk;
+use keel_core::members::DesiredMembership;
 use keel_core::node::{Boot, Config, still, with_desired_membership};
 use keel_core::raft::{Change, ChangeStep};
-use keel_core::state::codec::{decode_auth, encode_auth};
+use keel_core::storage::state::codec::{decode_auth, encode_auth};
+use keel_core::store::auth::{ROOT, Request, Token};
+use keel_core::store::mvcc::Chunk;
 use keel_core::{Entry, Input, Mark, NodeId, Payload, Refusal, Reply};
 use std::sync::Arc;
 

@@ -1,16 +1,18 @@
 //! Tests of a shadow, beside a leader that is played by the test or restored from backups.
 
 use crate::{ME, boot, config};
+use keel_core::basics::Rng;
 use keel_core::command::{AlarmAction, AlarmKind, Command};
-use keel_core::entry::{Entry, HardState, Payload, Proposal};
-use keel_core::node::{Boot, Config, Node};
-use keel_core::raft::{Body, Change, ChangeStep, Message};
-use keel_core::rng::Rng;
-use keel_core::shadow::{
+use keel_core::membership::shadow::{
     ClientAccess, Findings, Observations, ShadowTrial, TrialEvent, VoterFacts, check_voter,
     snapshot_delay, transfer_timeout,
 };
-use keel_core::{Index, Input, Instant, Mark, NodeId, Output, Resources, Term, Ticket};
+use keel_core::node::{Boot, Config, Node};
+use keel_core::raft::{Body, Change, ChangeStep, Message};
+use keel_core::{
+    Entry, HardState, Index, Input, Instant, Mark, NodeId, Output, Payload, Proposal, Resources,
+    Term, Ticket,
+};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! What leaves the store for a queue or for lasting state keeps no file mapped.
 
 use bytes::Bytes;
-use keel_core::auth::{Access, Auth, Permission, Request};
 use keel_core::command::{Put, Range};
-use keel_core::mvcc::{Chunk, RecordList, Store};
+use keel_core::store::auth::{Access, Auth, Permission, Request};
+use keel_core::store::mvcc::{Chunk, RecordList, Store};
 use keel_core::watch::{
     Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit, WatchResponse,
 };

@@ -1,9 +1,9 @@
 //! Whatever concerns all watches of a hub at once keeps to its pace, and ends as it would in one step.
 
-use keel_core::auth::{Auth, Request};
+use keel_core::basics::steps::Pace;
 use keel_core::command::Put;
-use keel_core::mvcc::Store;
-use keel_core::steps::Pace;
+use keel_core::store::auth::{Auth, Request};
+use keel_core::store::mvcc::Store;
 use keel_core::watch::{Hub, HubConfig, HubInput, StreamId, Watch, WatchPermit};
 use keel_core::{Batch, Index, Instant, Keys, Term, View};
 use std::pin::pin;

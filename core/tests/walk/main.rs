@@ -12,13 +12,14 @@ mod pace;
 mod safety;
 
 use bytes::Bytes;
+use keel_core::basics::Rng;
 use keel_core::command::Command;
-use keel_core::entry::HardState;
 use keel_core::raft::{
     Body, Change, ChangeStep, Configuration, Message, Raft, RaftOptions, Ready, Start,
 };
-use keel_core::rng::Rng;
-use keel_core::{Entry, Index, Instant, Mark, NodeId, Payload, Proposal, Term, Ticket, Write};
+use keel_core::{
+    Entry, HardState, Index, Instant, Mark, NodeId, Payload, Proposal, Term, Ticket, Write,
+};
 use pace::Pace;
 use safety::Safety;
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,12 +7,10 @@ pub use compat::{Disk, PolledDisk, carry_out};
 pub use compat::{Released, into_storage};
 
 use crate::{Failure, REPAIR_ADVICE};
-use keel_core::disk::{Damage, DiskOp, File, Lane};
-use std::fmt;
-use std::fs;
-use std::io;
+use keel_core::storage::disk::{Damage, DiskOp, File, Lane};
 use std::path::Path;
 use std::sync::Arc;
+use std::{fmt, fs, io};
 use thiserror::Error;
 use tokio::sync::mpsc;
 

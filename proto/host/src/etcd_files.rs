@@ -2,8 +2,8 @@
 
 use crate::disk::DiskFailure;
 use bytes::Bytes;
-use keel_core::disk::Lane;
 use keel_core::rollback::EtcdFile;
+use keel_core::storage::disk::Lane;
 use std::fmt;
 
 /// Work that blocks on the disk.

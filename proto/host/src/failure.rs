@@ -1,6 +1,6 @@
 //! Why the server has ended: one line for the operator.
 
-use keel_core::startup::FileDamage;
+use keel_core::membership::startup::FileDamage;
 use std::fmt;
 use thiserror::Error;
 
@@ -9,7 +9,7 @@ use thiserror::Error;
 pub const UNAVAILABLE: u8 = 78;
 
 /// Advice to the operator of a member whose data is damaged.
-pub const REPAIR_ADVICE: &str = keel_core::disk::REPAIR_ADVICE;
+pub const REPAIR_ADVICE: &str = keel_core::storage::disk::REPAIR_ADVICE;
 
 /// An error that prints as one line, which names the flag, file or address and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -6,12 +6,11 @@ use crate::etcd_files::EtcdFiles;
 use crate::quarantine::Quarantine;
 use crate::{BoxedTask, Failure};
 use bytes::Bytes;
-use keel_core::disk::{File, Lane};
-use keel_core::disk_budget::FreeSpace;
-use keel_core::mvcc::ReadAhead;
-use keel_core::startup::Transition;
-use keel_core::state::Checkpoint;
-use keel_core::{Mark, Plan, Planner, Write};
+use keel_core::membership::startup::Transition;
+use keel_core::storage::disk::{File, Lane};
+use keel_core::storage::disk_budget::FreeSpace;
+use keel_core::store::mvcc::ReadAhead;
+use keel_core::{Checkpoint, Mark, Plan, Planner, Write};
 use keel_wire::files::Spill;
 use std::io;
 use std::ops::Range;
@@ -115,7 +114,7 @@ pub trait Identity {
     fn check(&self) -> Result<(), Failure>;
 }
 
-/// The two places in which a [`StartStage`](keel_core::startup::StartStage) is stored.
+/// The two places in which a [`StartStage`](keel_core::membership::startup::StartStage) is stored.
 pub trait StageRecord {
     /// Whether files were quarantined and no complete state has taken their place yet.
     fn is_unsettled(&self) -> bool;

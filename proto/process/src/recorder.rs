@@ -18,7 +18,7 @@
 mod queue;
 mod ring;
 
-use keel_core::recording::RecordingWriter;
+use keel_core::node::recording::RecordingWriter;
 use keel_core::{Boot, Input, Instant, Node, Resources};
 use keel_host::{Failure, Logger};
 use keel_server::config::RecorderConfig;
@@ -26,13 +26,12 @@ use keel_server::{Config, InputRecorder};
 use queue::{Item, Queue};
 use ring::{Ring, StateTooLarge};
 use serde_json::Value;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 /// The name of the thread that writes.
 const THREAD: &str = "keel-recorder";

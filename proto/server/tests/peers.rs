@@ -2,9 +2,8 @@
 //!
 //! The seed is fixed, so that a failure can be reproduced; raise `cases` for a longer run.
 
-use keel_core::entry::{Entry, Payload};
 use keel_core::raft::{Body, Message};
-use keel_core::{Index, NodeId, Term};
+use keel_core::{Entry, Index, NodeId, Payload, Term};
 use keel_server::peer::{Channel, StreamReader};
 use keel_wire::messages::members;
 use keel_wire::messages::raft::bytes as encoded;

@@ -7,8 +7,8 @@
 
 use bytes::Bytes;
 use keel_core::Plan;
-use keel_core::disk::{DiskOp, File, Lane};
 use keel_core::limits::{PAGE, SEGMENT_BYTES};
+use keel_core::storage::disk::{DiskOp, File, Lane};
 use keel_host::disk::CommitMethod;
 use keel_storage::DataDir;
 use keel_storage::disk::{Disk, MapDisk};

@@ -3,8 +3,8 @@
 use crate::disk::MapDisk;
 use crate::{DataDir, EtcdDir, LockWait, claim_etcd_files};
 use keel_core::Planner;
-use keel_core::planner::FileOptions;
 use keel_core::rollback::EtcdFile::Marker;
+use keel_core::storage::planner::FileOptions;
 use keel_host::disk::{CommitMethod, Disk};
 use keel_host::storage::install;
 use keel_host::{Failure, Logger};

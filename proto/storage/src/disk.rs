@@ -37,9 +37,9 @@ pub use fault::name_unreadable_files;
 use files::Files;
 use job_thread::JobThread;
 use keel_core::Plan;
-use keel_core::disk::{DiskOp, File, Lane};
-use keel_core::disk_budget::FreeSpace;
-use keel_core::startup::Transition;
+use keel_core::membership::startup::Transition;
+use keel_core::storage::disk::{DiskOp, File, Lane};
+use keel_core::storage::disk_budget::FreeSpace;
 use keel_host::disk::{CommitMethod, LogFiles, LogLane, MakeLane};
 pub use keel_host::disk::{Completion, Disk, DiskFailure, PolledDisk};
 use keel_host::etcd_files::EtcdFiles;
@@ -199,7 +199,7 @@ impl storage::Disk for MapDisk {
         read
     }
 
-    fn read_ahead(&self) -> Option<keel_core::mvcc::ReadAhead> {
+    fn read_ahead(&self) -> Option<keel_core::store::mvcc::ReadAhead> {
         Some(map::read_ahead)
     }
 

@@ -3,8 +3,8 @@
 // Some tests ask Linux what the disk has done.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
-use keel_core::disk::{DiskOp, File, Lane, SEGMENT_ZEROS};
 use keel_core::limits::SEGMENT_BYTES;
+use keel_core::storage::disk::{DiskOp, File, Lane, SEGMENT_ZEROS};
 use keel_host::disk::{
     CommitMethod, Completion, DiskFailure, LogFiles, LogLane, PolledDisk, into_storage,
 };

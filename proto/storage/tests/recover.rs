@@ -1,10 +1,11 @@
 //! A real directory, written by the planner and recovered as after a restart.
 
 use keel_core::command::{Command, Put};
-use keel_core::disk::{File, Lane};
-use keel_core::planner::{FileOptions, Recovered};
-use keel_core::{Entry, HardState, Index, Mark, Payload, Proposal, Term, Ticket, Write};
-use keel_core::{NodeId, Planner};
+use keel_core::storage::disk::{File, Lane};
+use keel_core::storage::planner::{FileOptions, Recovered};
+use keel_core::{
+    Entry, HardState, Index, Mark, NodeId, Payload, Planner, Proposal, Term, Ticket, Write,
+};
 use keel_host::disk::CommitMethod;
 use keel_host::{Failure, REPAIR_ADVICE};
 use keel_server::recover;

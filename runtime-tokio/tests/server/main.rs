@@ -4,11 +4,10 @@
 mod embed;
 
 use keel_core::command::Range;
-use keel_core::disk::{File, Lane};
-use keel_core::entry::EntryKind;
 use keel_core::members::{Cluster, Member};
 use keel_core::node::AutoCompaction;
-use keel_core::{Index, Keys, NodeId, Payload, Plan, RawEntry, Refusal, Reply, Term};
+use keel_core::storage::disk::{File, Lane};
+use keel_core::{EntryKind, Index, Keys, NodeId, Payload, Plan, RawEntry, Refusal, Reply, Term};
 use keel_host::disk::CommitMethod;
 use keel_host::logger::{Level, LogFormat};
 use keel_host::{Failure, Logger};

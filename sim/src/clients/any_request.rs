@@ -5,7 +5,7 @@ use crate::machine::random::Random;
 use crate::run::history::UNMODELLED_PREFIX as PREFIX;
 use bytes::Bytes;
 use keel_core::limits::{LEASE_TTL_MAX, NAME_BYTES_MAX, TXN_OPS_MAX};
-use keel_core::mvcc::{KvView, record};
+use keel_core::store::mvcc::{KvView, record};
 use keel_wire::messages::convert::request;
 use keel_wire::messages::pb::authpb;
 use keel_wire::messages::wire::etcdserverpb as pb;

@@ -4,8 +4,8 @@
 use crate::machine::faults::MemberFaults;
 use crate::machine::random::Random;
 use bytes::Bytes;
-use keel_core::disk::Lane;
 use keel_core::rollback::EtcdFile;
+use keel_core::storage::disk::Lane;
 use keel_host::disk::DiskFailure;
 use keel_host::etcd_files::{DiskJob, EtcdFiles};
 use keel_wire::files::names::file_name;

@@ -4,7 +4,7 @@ use crate::language::Knobs;
 use crate::machine::random::Random;
 use keel_core::limits::LEASE_CHECKPOINT_INTERVAL;
 use keel_core::node::{AutoCompaction, Config};
-use keel_core::planner::FileOptions;
+use keel_core::storage::planner::FileOptions;
 use keel_core::{Entry, NodeId, RawEntry};
 use keel_server::config::{CompactionPace, Limits};
 pub(crate) use keel_turmoil::INLINE_PASSWORD_THREADS;

@@ -3,7 +3,7 @@
 //! The network, the disks, the clients and the nemesis have separate streams: if one of them draws
 //! more or fewer numbers, the others do not change. So a plan can be shrunk step by step.
 
-use keel_core::rng::Rng;
+use keel_core::basics::Rng;
 use std::time::Duration;
 
 /// One stream of random numbers.

@@ -3,7 +3,7 @@
 use crate::member::{self, Member};
 use crate::{Cluster, warn_once};
 use futures_lite::future::block_on;
-use keel_core::state::Checkpoint;
+use keel_core::Checkpoint;
 use keel_server::config::MemberConfig;
 use keel_wire::files::{MemorySpill, restore};
 use std::fs;

@@ -1,13 +1,12 @@
 //! A disk in memory, which keeps across a crash exactly what was synced and published.
 
 use bytes::Bytes;
-use keel_core::disk::{DiskOp, File, Lane};
-use keel_core::disk_budget::FreeSpace;
-use keel_core::mvcc::ReadAhead;
-use keel_core::planner::FileOptions;
-use keel_core::startup::Transition;
-use keel_core::state::Checkpoint;
-use keel_core::{Mark, Plan, Planner, Write};
+use keel_core::membership::startup::Transition;
+use keel_core::storage::disk::{DiskOp, File, Lane};
+use keel_core::storage::disk_budget::FreeSpace;
+use keel_core::storage::planner::FileOptions;
+use keel_core::store::mvcc::ReadAhead;
+use keel_core::{Checkpoint, Mark, Plan, Planner, Write};
 use keel_host::disk::{Completion, DiskFailure};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::quarantine::Quarantine;
@@ -19,13 +18,12 @@ use keel_host::{BoxedTask, Failure, Stop};
 use keel_wire::files::{MemorySpill, Spill};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
-use std::io;
-use std::mem;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, mem};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 

@@ -2,9 +2,9 @@
 
 use super::source::RestoreSource;
 use crate::server::flags::Options;
+use keel_core::Checkpoint;
 use keel_core::archive::Timeline;
-use keel_core::startup::{ArchivedCluster, Backup, BackupPlace};
-use keel_core::state::Checkpoint;
+use keel_core::membership::startup::{ArchivedCluster, Backup, BackupPlace};
 use keel_host::{BoxedTask, Logger};
 use keel_server::config::Backups;
 use keel_storage::ArchiveStore;

@@ -1,7 +1,7 @@
 //! The forms of `--autopilot-peers`: a list, a pattern, or the name of SRV records.
 
 use crate::server::flags::{FlagText, Options};
-use keel_core::autopilot::Peers;
+use keel_core::membership::autopilot::Peers;
 use keel_host::Logger;
 use keel_tools::dns_srv::{ServiceTarget, look_up_name};
 use keel_tools::exit::ExitError;

@@ -1,7 +1,7 @@
 //! The value of `--autopilot-restore-from`: `LOCATION[?OPTION=VALUE&...]`.
 
 use crate::server::flags::FlagText;
-use keel_core::startup::{RestorePoint, RestoreRequest};
+use keel_core::membership::startup::{RestorePoint, RestoreRequest};
 use keel_storage::object_storage::StorageUrl;
 use keel_tools::archive::moment::{Moment, parse_time};
 use keel_tools::archive::timelines::parse_timeline;

@@ -8,7 +8,7 @@ use super::trial::Trial;
 use super::voters::Voter;
 use bytes::Bytes;
 use keel_core::command::Range;
-use keel_core::mvcc::record::{self, Fields};
+use keel_core::store::mvcc::record::{self, Fields};
 use keel_core::{Keys, LeaseId, Record, Refusal};
 use keel_tools::connection::Address;
 use keel_tools::formats::quoted;

@@ -2,8 +2,8 @@
 
 use super::voters::{RESPONSE_MAX, TIMEOUT, Voter, Voters};
 use crate::server::discovery::has_log;
-use keel_core::shadow::{PROMOTERS, check_voter};
-use keel_core::startup::same_urls;
+use keel_core::membership::shadow::{PROMOTERS, check_voter};
+use keel_core::membership::startup::same_urls;
 use keel_host::tls::go_error_text;
 use keel_host::{Logger, http1};
 use keel_runtime_tokio::ClientHost;

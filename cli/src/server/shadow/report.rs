@@ -4,7 +4,7 @@ use super::record::{TrialRecord, unix_seconds};
 use super::survey::ClusterSurvey;
 use super::trial::Trial;
 use keel_core::NodeId;
-use keel_core::shadow::{Findings, Observations};
+use keel_core::membership::shadow::{Findings, Observations};
 use keel_wire::messages::shadow::{KeyDifference, ShadowReport, ShadowVerdict};
 use std::fs;
 use std::os::unix::fs::MetadataExt;

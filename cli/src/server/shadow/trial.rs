@@ -4,7 +4,7 @@ use super::record::{RecordFile, TrialRecord, unix_seconds};
 use super::survey::ClusterSurvey;
 use super::voters::{Voters, leads};
 use futures_util::future::select_ok;
-use keel_core::shadow::{ClientAccess, ShadowTrial, TrialEvent, VoterFacts};
+use keel_core::membership::shadow::{ClientAccess, ShadowTrial, TrialEvent, VoterFacts};
 use keel_host::Logger;
 use keel_process::FreezeGuard;
 use keel_server::Config;

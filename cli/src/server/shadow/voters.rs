@@ -3,7 +3,7 @@
 use crate::server::flags::Options;
 use crate::server::tls::check_client;
 use hyper::Uri;
-use keel_core::shadow::{ClientAccess, VoterFacts};
+use keel_core::membership::shadow::{ClientAccess, VoterFacts};
 use keel_host::text::{decode, invisible_end};
 use keel_host::tls::go_error_text;
 use keel_host::{Logger, http1};

@@ -8,7 +8,7 @@ use super::walk::{Walk, WalkStep, shown_user};
 use clap::Args;
 use keel_core::LeaseId;
 use keel_core::archive::Timeline;
-use keel_core::mvcc::{KvView, record};
+use keel_core::store::mvcc::{KvView, record};
 use keel_tools::archive::timelines::parse_timeline;
 use keel_tools::archive::{AppliedEntry, Position};
 use keel_tools::exit::ExitError;

@@ -19,7 +19,7 @@ pub(crate) use walk::{Walk, WalkStep, shown_user};
 use super::common::Common;
 use catalog::ArchivePart;
 use clap::Subcommand;
-use keel_core::state::Checkpoint;
+use keel_core::Checkpoint;
 use keel_tools::archive::{catalog, moment, recover};
 use keel_tools::exit::ExitError;
 use moment::Moment;

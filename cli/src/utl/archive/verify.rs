@@ -15,12 +15,11 @@ use keel_core::archive::{
     ArchiveManifest, CheckpointFolder, CheckpointObject, Heartbeat, RunMerge, RunName, Timeline,
     TimelineSurvey, decode_run, entry_gaps,
 };
-use keel_core::wal::LoggedEntry;
-use keel_tools::command_line;
+use keel_core::storage::wal::LoggedEntry;
 use keel_tools::decryption::is_key_error;
 use keel_tools::exit::ExitError;
 use keel_tools::listing::Page;
-use keel_tools::progress;
+use keel_tools::{command_line, progress};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -434,7 +433,10 @@ fn survey(
 }
 
 /// Compares a restored state with the hash in a manifest.
-fn is_equal(view: &keel_core::mvcc::KvView, manifest: &ArchiveManifest) -> Result<(), String> {
+fn is_equal(
+    view: &keel_core::store::mvcc::KvView,
+    manifest: &ArchiveManifest,
+) -> Result<(), String> {
     let expected = manifest.snapshot;
     let hash = view.hash(0).map_err(|_| String::from("its state has no hash"))?;
     if (hash.revision, hash.compacted) != (expected.revision, expected.compacted) {

@@ -8,7 +8,7 @@ use crate::utl::common::Common;
 use bytes::Bytes;
 use clap::Args;
 use keel_core::Keys;
-use keel_core::mvcc::record::{self, Fields};
+use keel_core::store::mvcc::record::{self, Fields};
 use keel_tools::archive::catalog::ArchivePart;
 use keel_tools::exit::ExitError;
 use keel_tools::object_diff;
@@ -62,7 +62,7 @@ pub(super) async fn run(
         }
         None => before.clone(),
     };
-    let named = |revision: i64, view: &keel_core::mvcc::KvView| {
+    let named = |revision: i64, view: &keel_core::store::mvcc::KvView| {
         if revision == 0 { view.revision() } else { revision }
     };
     let (from, to) = (named(diff.from, &before.kv), named(diff.to, &after.kv));

@@ -11,17 +11,16 @@ use crate::utl::to_etcd::{LogFiles, put};
 use clap::Args;
 use keel_core::archive::without_token;
 use keel_core::raft::Configuration;
-use keel_core::state::Checkpoint;
-use keel_core::{Index, Term, mvcc};
+use keel_core::store::mvcc;
+use keel_core::{Checkpoint, Index, Term};
 use keel_storage::portable::create_private_dir;
 use keel_tools::exit::ExitError;
 use keel_tools::go_errors;
 use keel_wire::files::wal::{Snapshot, WalRecord, WalWriter, snap_file};
 use serde_json::json;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 /// Arguments of `inspect export`.
 #[derive(Debug, Args)]

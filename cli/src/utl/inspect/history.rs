@@ -6,7 +6,7 @@ use crate::utl::common::Common;
 use clap::Args;
 use keel_core::LeaseId;
 use keel_core::archive::Timeline;
-use keel_core::mvcc::{KvView, Stored, record};
+use keel_core::store::mvcc::{KvView, Stored, record};
 use keel_tools::archive::moment;
 use keel_tools::exit::ExitError;
 use keel_tools::formats::quoted;

@@ -5,7 +5,7 @@ use crate::utl::common::Common;
 use bytes::Bytes;
 use clap::Args;
 use keel_core::Keys;
-use keel_core::mvcc::{KvView, record};
+use keel_core::store::mvcc::{KvView, record};
 use keel_tools::exit::ExitError;
 use keel_tools::key_levels::behind_prefix;
 use keel_tools::key_usage::{UsageCounter, UsageFormat, UsageReport, UsageRows, UsageSpace};

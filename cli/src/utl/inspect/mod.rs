@@ -17,7 +17,7 @@ use super::args::WalDirArg;
 use super::common::Common;
 use super::source::Source;
 use clap::{Args, Subcommand};
-use keel_core::state::Checkpoint;
+use keel_core::Checkpoint;
 use keel_storage::object_storage::StorageUrl;
 use keel_tools::archive::catalog::ArchivePart;
 use keel_tools::exit::ExitError;

@@ -2,7 +2,7 @@
 
 use super::{InspectFormat, Page, RevisionArgs};
 use crate::utl::common::{Common, alarm_name};
-use keel_core::state::Checkpoint;
+use keel_core::Checkpoint;
 use keel_host::text::readable_json;
 use keel_tools::exit::ExitError;
 use keel_tools::formats::human;

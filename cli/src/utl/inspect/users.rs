@@ -2,7 +2,7 @@
 
 use super::description::{EntryDescription, described};
 use super::{base64, shown};
-use keel_core::auth::Request;
+use keel_core::store::auth::Request;
 use serde_json::{Value, json};
 
 pub(super) fn request(request: &Request) -> EntryDescription {

@@ -4,7 +4,7 @@ use super::{InspectFormat, Page, RevisionArgs};
 use crate::utl::common::Common;
 use crate::utl::directory::{MemberData, describe};
 use crate::utl::source::{Source, contents};
-use keel_core::state::Checkpoint;
+use keel_core::Checkpoint;
 use keel_host::reader::compare_database;
 use keel_storage::offline::StoppedDataDir;
 use keel_tools::exit::ExitError;

@@ -1,7 +1,7 @@
 //! Where a member runs: its host, its limits and its flags, drawn from a seed.
 
 use super::volume::FileSystemKind::{self, Btrfs, Ext4, Tmpfs, Xfs};
-use keel_core::rng::Rng;
+use keel_core::basics::Rng;
 use keel_testing::seccomp::{FORBIDDEN_BY_SYSTEMD, filtered};
 use keel_testing::server::{Launch, Server};
 use seccompiler::SeccompAction;

@@ -1,7 +1,7 @@
 //! Clusters that look after themselves: their members always get the same command line, but for the size.
 
 use age::secrecy::ExposeSecret;
-use keel_core::autopilot::REVISION_BUMP;
+use keel_core::membership::autopilot::REVISION_BUMP;
 use keel_testing::autopilot::{Places, Writer};
 use keel_testing::certificates::Authority;
 use keel_testing::server::free_addr;

@@ -1,6 +1,6 @@
 //! What members with the autopilot restore, and when they refuse to.
 
-use keel_core::autopilot::REVISION_BUMP;
+use keel_core::membership::autopilot::REVISION_BUMP;
 use keel_testing::autopilot::Places;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::server::Server;

@@ -1,11 +1,11 @@
 //! A member whose state is intact, but differs from the others'.
 
 use bytes::Bytes;
-use keel_core::disk::Lane;
-use keel_core::mvcc::Store;
-use keel_core::node::{Named, Restored, repaired};
-use keel_core::planner::FileOptions;
-use keel_core::{Mark, NodeId, Planner, Term};
+use keel_core::node::{Named, repaired};
+use keel_core::storage::disk::Lane;
+use keel_core::storage::planner::FileOptions;
+use keel_core::store::mvcc::Store;
+use keel_core::{Mark, NodeId, Planner, Restored, Term};
 use keel_host::disk::CommitMethod;
 use keel_storage::DataDir;
 use keel_storage::disk::{Disk, MapDisk};

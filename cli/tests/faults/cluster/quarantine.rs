@@ -1,7 +1,7 @@
 //! The autopilot among strangers and old volumes: which files it gives up, keeps and brings back.
 
-use keel_core::autopilot::{CopyLabel, QuarantineReason};
-use keel_core::startup::{StartStage, Vacancy};
+use keel_core::membership::autopilot::{CopyLabel, QuarantineReason};
+use keel_core::membership::startup::{StartStage, Vacancy};
 use keel_core::{Index, NodeId, Term};
 use keel_testing::autopilot::Places;
 use keel_testing::disks::small_disk;

@@ -1,7 +1,7 @@
 //! A disk that other files have filled, and one that has little more room than the store takes.
 
 use crate::{assert_has_key, launch, with_a_key};
-use keel_core::rng::Rng;
+use keel_core::basics::Rng;
 use keel_testing::calls::{ask, sized_put_request};
 use keel_testing::disks::small_disk;
 use keel_testing::files::{self, temp_dir};

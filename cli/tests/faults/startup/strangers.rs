@@ -25,7 +25,7 @@ fn the_peer_port_hands_the_state_to_nobody() {
             "X-Etcd-Cluster-ID: {:x}\r\nX-Server-From: {:x}\r\nX-Server-Version: 3.7.5\r\n",
             ids.cluster_id, ids.member_id
         );
-        let version = keel_core::state::TRANSFER_VERSION;
+        let version = keel_core::storage::state::TRANSFER_VERSION;
         for path in [format!("/keel/state/{version}"), format!("/keel/state/{version}/applied")] {
             assert_contains(&post(server.peer(), &path, &as_member, ""), "404 page not found");
         }

@@ -6,7 +6,7 @@
 use crate::{connect, with_server};
 use keel_cli::server::flags::flags;
 use keel_cli::server::{Invocation, Settings, config};
-use keel_core::rng::Rng;
+use keel_core::basics::Rng;
 use keel_load::http2::{ConnectionEvent, Method};
 use keel_sim::decoders::{changed, requests};
 use keel_sim::random::Random;

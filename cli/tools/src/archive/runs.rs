@@ -11,7 +11,7 @@ use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use keel_core::Index;
 use keel_core::archive::{RunMerge, RunName, Timeline, decode_run, run_before, run_with};
-use keel_core::wal::LoggedEntry;
+use keel_core::storage::wal::LoggedEntry;
 use keel_storage::compression::decompress_run;
 use std::collections::VecDeque;
 

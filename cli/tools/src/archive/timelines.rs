@@ -10,8 +10,8 @@ use keel_core::Index;
 use keel_core::archive::{
     ArchiveLabel, CheckpointFolder, RunMark, Timeline, encode_run, is_same_command, run_with,
 };
-use keel_core::startup::{ArchivedCluster, ArchivedSpan};
-use keel_core::wal::LoggedEntry;
+use keel_core::membership::startup::{ArchivedCluster, ArchivedSpan};
+use keel_core::storage::wal::LoggedEntry;
 use keel_host::Logger;
 use std::cmp::Reverse;
 use std::slice;

@@ -4,9 +4,9 @@
 //! run keeps the mark of the entry as the log has it: by these two, each version recognizes the runs of the others.
 
 use super::command;
-use crate::entry::RawEntry;
+use crate::basics::varint;
+use crate::command::RawEntry;
 use crate::rollback::before_voiding;
-use crate::varint;
 use core::iter;
 use core::ops::Range;
 
@@ -69,9 +69,9 @@ fn fields(bytes: &[u8], message: Range<usize>) -> impl Iterator<Item = (u64, Ran
 mod tests {
     use super::*;
     use crate::archive::{RunMark, RunMerge, decode_run, encode_run};
-    use crate::entry::EntryKind;
+    use crate::basics::{Index, Term};
+    use crate::command::EntryKind;
     use crate::storage::wal::LoggedEntry;
-    use crate::types::{Index, Term};
     use alloc::vec;
 
     const HEADER: &[u8] = b"\xa2\x06\x02\x08\x07";

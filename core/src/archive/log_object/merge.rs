@@ -3,8 +3,8 @@
 
 use super::login::is_same_command;
 use crate::archive::timeline::fork::TimelineFork;
+use crate::basics::Index;
 use crate::storage::wal::LoggedEntry;
-use crate::types::Index;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 

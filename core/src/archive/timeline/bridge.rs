@@ -9,8 +9,8 @@ use crate::archive::names::{CheckpointFolder, CheckpointObject, RunName, Timelin
 use crate::archive::planner::{ArchiveEvent, ArchiveOptions};
 use crate::archive::requests::{list, list_after};
 use crate::archive::{ArchiveTask, TaskResult};
+use crate::basics::{Index, Term};
 use crate::storage::wal::{LogSource, Unreadable};
-use crate::types::{Index, Term};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;

@@ -4,7 +4,7 @@
 
 use crate::archive::ArchiveTask;
 use crate::archive::names::{Timeline, numbers};
-use crate::types::Index;
+use crate::basics::Index;
 use alloc::format;
 use alloc::string::{String, ToString};
 use bytes::Bytes;

@@ -2,7 +2,7 @@
 
 use crate::archive::heartbeat::Heartbeat;
 use crate::archive::names::{CheckpointFolder, RunName};
-use crate::types::Index;
+use crate::basics::Index;
 use alloc::vec::Vec;
 
 /// Consecutive entries that no run holds.

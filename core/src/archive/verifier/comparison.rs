@@ -4,8 +4,8 @@
 use crate::archive::log_object::{HEADER_BYTES, command, entry_bytes};
 use crate::archive::names::{RUN_ENTRIES_MAX, RunMark, RunName};
 use crate::archive::timeline::survey::EntryGap;
+use crate::basics::{Index, Term};
 use crate::storage::wal::{CommittedEntries, LogCursor, LogSource, LoggedEntry, Unreadable};
-use crate::types::{Index, Term};
 use alloc::vec::Vec;
 
 /// How often the log is read again for an entry that is committed and not in it yet.

@@ -3,8 +3,8 @@
 
 use crate::archive::heartbeat::RunTally;
 use crate::archive::names::{RUN_ENTRIES_MAX, RunName};
+use crate::basics::Index;
 use crate::storage::wal::checksum;
-use crate::types::Index;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
 use core::ops::RangeInclusive;

@@ -9,16 +9,12 @@ mod recovery;
 mod trimmer;
 
 use super::state::StateMachine;
-use crate::command::{AlarmKind, Command, Op, Txn};
-use crate::limits::LEASE_BYTES;
-use crate::mvcc::Usage;
+use crate::basics::{Index, Instant, NodeId};
+use crate::command::AlarmKind;
 use crate::raft::Raft;
-use crate::types::{Index, Instant, NodeId};
-use recovery::{QuotaRecovery, begins_compaction};
+use crate::store::mvcc::Usage;
+use recovery::QuotaRecovery;
 use trimmer::HistoryTrimmer;
-
-/// The bytes that a put costs besides its key and value, as in etcd.
-const PUT_OVERHEAD: i64 = 256;
 
 /// The result of a quota check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +55,7 @@ struct Shortage {
     compacted: Option<i64>,
 }
 
-crate::code::code!(struct Shortage { index, compacted });
+code!(struct Shortage { index, compacted });
 
 #[derive(Debug)]
 pub(super) struct Quota {
@@ -71,7 +67,7 @@ pub(super) struct Quota {
     trimmer: Option<HistoryTrimmer>,
 }
 
-crate::code::code!(struct Quota { me, bytes, shortage, recovery, trimmer });
+code!(struct Quota { me, bytes, shortage, recovery, trimmer });
 
 impl Quota {
     pub(super) fn new(me: NodeId, bytes: i64, compacts: bool, state: &StateMachine) -> Quota {
@@ -157,49 +153,9 @@ impl Quota {
     }
 }
 
-/// The bytes that a command may add to the database. Commands that cost nothing are never refused
-/// for lack of space.
-#[must_use]
-pub fn cost(command: &Command) -> i64 {
-    match command {
-        Command::Put(put) => put_cost(put.key.len(), put.value.len()),
-        Command::Txn(txn) => txn_cost(txn),
-        Command::Grant { .. } => LEASE_BYTES,
-        _ => 0,
-    }
-}
-
-/// Whether a full disk refuses a command. It takes the write with which Kubernetes begins a compaction.
-pub(crate) fn adds_data(command: &Command) -> bool {
-    cost(command) > 0 && !begins_compaction(command)
-}
-
-/// The bytes that a put may add to the database, given the lengths of its key and value.
-#[must_use]
-pub fn put_cost(key: usize, value: usize) -> i64 {
-    i64::try_from(key + value).unwrap_or(i64::MAX).saturating_add(PUT_OVERHEAD)
-}
-
-/// Only one list of a transaction is executed, so the more expensive one counts.
-fn txn_cost(txn: &Txn) -> i64 {
-    list_cost(&txn.success).max(list_cost(&txn.failure))
-}
-
-fn list_cost(ops: &[Op]) -> i64 {
-    ops.iter().fold(0, |sum: i64, op| {
-        sum.saturating_add(match op {
-            Op::Put(put) => put_cost(put.key.len(), put.value.len()),
-            Op::Txn(txn) => txn_cost(txn),
-            Op::Range(_) | Op::Delete(_) => 0,
-        })
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Put;
-    use bytes::Bytes;
 
     #[test]
     fn what_a_compaction_freed_is_room_under_the_quota() {
@@ -230,20 +186,4 @@ mod tests {
             );
         }
     }
-
-    #[test]
-    fn a_transaction_costs_its_dearer_branch() {
-        let put = |n: usize| {
-            Op::Put(Put {
-                key: Bytes::from_static(b"k"),
-                value: vec![0; n].into(),
-                ..Put::default()
-            })
-        };
-        let inner = Txn { success: vec![put(10)], failure: vec![put(1)], compares: vec![] };
-        let txn =
-            Txn { success: vec![put(1), Op::Txn(inner)], failure: vec![put(2)], compares: vec![] };
-        assert_eq!(cost(&Command::Txn(txn)), (256 + 2) + (256 + 11));
-    }
-    use std::vec;
 }

@@ -8,20 +8,16 @@
 //! other writes for which they have no room, and raise the alarm again.
 
 use super::Quota;
-use crate::command::{AlarmKind, Command, Op};
-use crate::entry::Proposal;
-use crate::limits::PROPOSED_BYTES;
-use crate::members::minor;
+use crate::basics::limits::PROPOSED_BYTES;
+use crate::basics::{Instant, NodeId};
+use crate::command::{AlarmKind, Command, Proposal, begins_compaction};
 use crate::node::state::StateMachine;
 use crate::raft::{QuotaReport, Raft};
-use crate::types::{Instant, NodeId};
+use crate::store::minor;
 use core::time::Duration;
 
 /// For how long there must be room, so that the alarm does not flap.
 const ROOM_LASTS: Duration = Duration::from_secs(5);
-/// The key of Kubernetes' compactor, and the longest revision in decimal.
-const COMPACTOR_KEY: &[u8] = b"compact_rev_key";
-const COMPACTOR_VALUE_MAX: usize = 20;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct QuotaRecovery {
@@ -33,7 +29,7 @@ pub(super) struct QuotaRecovery {
     room_since: Option<Instant>,
 }
 
-crate::code::code!(struct QuotaRecovery { raiser, refused_bytes, room_since });
+code!(struct QuotaRecovery { raiser, refused_bytes, room_since });
 
 impl QuotaRecovery {
     pub(super) fn count_refused(&mut self, bytes: i64) {
@@ -51,7 +47,7 @@ enum Raiser {
     Operator,
 }
 
-crate::code::code!(enum Raiser { 1 Unknown, 2 Member, 3 Operator });
+code!(enum Raiser { 1 Unknown, 2 Member, 3 Operator });
 
 impl Quota {
     pub(crate) fn on_raised_by_member(&mut self) {
@@ -141,12 +137,4 @@ impl Quota {
         minor(&state.cluster().version) > Some((3, 5))
             && state.cluster().members.keys().all(|id| report(*id).is_some_and(|it| holds(*id, it)))
     }
-}
-
-pub(super) fn begins_compaction(command: &Command) -> bool {
-    let Command::Txn(txn) = command else { return false };
-    let ([Op::Put(put)], [] | [Op::Range(_)]) = (&txn.success[..], &txn.failure[..]) else {
-        return false;
-    };
-    put.key == COMPACTOR_KEY && put.value.len() <= COMPACTOR_VALUE_MAX && !put.ignore_value
 }

@@ -3,12 +3,12 @@
 //! From 90% of its quota on, a member measures its oldest history. The leader compacts as much as takes the store
 //! back to 80%. A follower does so from 95% on, since its leader may have a larger quota or lack the flag.
 
+use crate::basics::Instant;
+use crate::basics::limits::CHECKPOINT_LOG_BYTES;
 use crate::command::AlarmKind;
-use crate::limits::CHECKPOINT_LOG_BYTES;
-use crate::mvcc::{CompactionGain, Store};
 use crate::node::state::StateMachine;
 use crate::raft::Raft;
-use crate::types::Instant;
+use crate::store::mvcc::{CompactionGain, Store};
 
 #[derive(Debug)]
 pub(super) struct HistoryTrimmer {
@@ -21,7 +21,7 @@ pub(super) struct HistoryTrimmer {
     resume: Option<Instant>,
 }
 
-crate::code::code!(struct HistoryTrimmer { quota, gain, live, is_measuring, resume });
+code!(struct HistoryTrimmer { quota, gain, live, is_measuring, resume });
 
 impl HistoryTrimmer {
     pub(super) fn new(quota: i64, store: &Store) -> HistoryTrimmer {

@@ -1,7 +1,7 @@
 //! The replicated set of alarms.
 
+use crate::basics::NodeId;
 use crate::command::{AlarmAction, AlarmKind};
-use crate::types::NodeId;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -11,7 +11,7 @@ pub(crate) struct Alarms {
     raised: Arc<Vec<(NodeId, AlarmKind)>>,
 }
 
-crate::code::code!(struct Alarms { raised });
+code!(struct Alarms { raised });
 
 impl Alarms {
     /// The alarms of a restored state. etcd's database has them in the order of their encodings,

@@ -1,16 +1,14 @@
 //! What each command does to the state.
 
 use super::StateMachine;
-use crate::auth::{Auth, AuthReply, Request, Token};
-use crate::autopilot::DesiredMembership;
-use crate::command::{AlarmAction, AlarmKind, Command, Refusal, Reply};
-use crate::entry::Proposal;
+use crate::basics::{Instant, LeaseId, NodeId};
+use crate::command::{self, AlarmAction, AlarmKind, Command, Proposal, Refusal};
+use crate::node::Output;
 use crate::node::outbox::OutputQueue;
-use crate::node::quota;
-use crate::note::Note;
-use crate::output::Output;
 use crate::raft::Change;
-use crate::types::{Instant, LeaseId, NodeId};
+use crate::report::Note;
+use crate::store::auth::{Auth, AuthReply, Request, Token};
+use crate::store::{DesiredMembership, Reply};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
@@ -40,7 +38,7 @@ impl StateMachine {
         if writes && self.alarms.is_raised(AlarmKind::Corrupt) {
             return Some(Refusal::Corrupt);
         }
-        if quota::cost(command) > 0 && self.alarms.is_raised(AlarmKind::NoSpace) {
+        if command::cost(command) > 0 && self.alarms.is_raised(AlarmKind::NoSpace) {
             return Some(Refusal::NoSpace);
         }
         None

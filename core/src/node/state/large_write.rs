@@ -5,12 +5,13 @@
 //! other, in one step that takes this result.
 
 use super::StateMachine;
-use crate::budget::Budget;
-use crate::command::{Command, Event, Refusal, Reply};
-use crate::lease::Lessor;
-use crate::limits::SMALL_REQUEST_KEYS;
-use crate::mvcc::{LargeWrite, OmittedEvents};
+use crate::basics::limits::SMALL_REQUEST_KEYS;
+use crate::command::{Command, Event, Refusal};
 use crate::node::checkpoints::ChangedBytes;
+use crate::raft::Budget;
+use crate::store::Reply;
+use crate::store::lease::Lessor;
+use crate::store::mvcc::{LargeWrite, OmittedEvents};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 

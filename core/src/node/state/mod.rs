@@ -7,18 +7,15 @@ mod commands;
 mod large_write;
 mod restore;
 
-use super::config::Restored;
-use crate::auth::Auth;
+use crate::basics::steps::Steps;
+use crate::basics::{Index, Term};
 use crate::command::Event;
-use crate::lease::{Lessor, copy_records};
-use crate::members::Cluster;
-use crate::mvcc::{Chunk, Compaction, Operations, ReadAhead, Store};
-use crate::output::Batch;
 use crate::raft::Configuration;
-use crate::steps::Steps;
-use crate::storage::state::Checkpoint;
-use crate::types::{Index, Term};
-use crate::view::View;
+use crate::report::Operations;
+use crate::store::auth::Auth;
+use crate::store::lease::{Lessor, copy_records};
+use crate::store::mvcc::{Chunk, Compaction, ReadAhead, Store};
+use crate::store::{Batch, Checkpoint, Cluster, Restored, View};
 use alarms::Alarms;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -48,7 +45,7 @@ pub(super) struct StateMachine {
     replies_with_views: bool,
 }
 
-crate::code::code!(struct StateMachine {
+code!(struct StateMachine {
     store,
     lessor,
     alarms,
@@ -72,7 +69,7 @@ struct UnpublishedChanges {
     has_old_lenders: bool,
 }
 
-crate::code::code!(struct UnpublishedChanges { is_due, before, discards_events } with nothing in events, has_old_lenders);
+code!(struct UnpublishedChanges { is_due, before, discards_events } with nothing in events, has_old_lenders);
 
 /// The start and the end.
 impl StateMachine {

@@ -5,16 +5,15 @@
 
 use super::StateMachine;
 use super::alarms::Alarms;
-use crate::auth::Token;
-use crate::lease::Lessor;
-use crate::mvcc::LeasedKeys;
-use crate::node::config::Restored;
+use crate::basics::Index;
+use crate::basics::steps::{Steps, at_once};
+use crate::node::Output;
 use crate::node::outbox::OutputQueue;
-use crate::output::Output;
 use crate::raft::Configuration;
-use crate::steps::{Steps, at_once};
-use crate::storage::state::{Checkpoint, LeaseRecord};
-use crate::types::Index;
+use crate::store::auth::Token;
+use crate::store::lease::{LeaseRecord, Lessor};
+use crate::store::mvcc::LeasedKeys;
+use crate::store::{Checkpoint, Restored};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

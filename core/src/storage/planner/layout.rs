@@ -1,8 +1,8 @@
 //! The sizes of the files, and the places of chunks in them.
 
-use crate::limits::{GROUP_BYTES, PIECE_BYTES, SEGMENT_BYTES, STATE_BYTES};
+use crate::basics::NodeId;
+use crate::basics::limits::{GROUP_BYTES, PIECE_BYTES, SEGMENT_BYTES, STATE_BYTES};
 use crate::storage::disk::File;
-use crate::types::NodeId;
 
 /// The layout of the files.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,12 +8,11 @@
 //!
 //! Each step is asked for by a measurement that it brings to zero, so none is repeated in vain.
 
-use super::Planner;
-use crate::input::Input;
-use crate::mvcc::KvView;
+use super::{Planner, SpaceEvent};
 use crate::storage::disk_budget::SpacePriority::Rollback;
 use crate::storage::disk_budget::worth_freeing;
-use crate::view::View;
+use crate::store::View;
+use crate::store::mvcc::KvView;
 
 /// The bytes of garbage before each of these steps.
 #[derive(Clone, Copy, Debug)]
@@ -41,14 +40,14 @@ impl Planner {
     }
 
     /// A disk that has become full is defragmented once, also for garbage that was not worth the copy.
-    pub(super) fn reclaim_rest(&self, store: &KvView) -> Option<Input> {
+    pub(super) fn reclaim_rest(&self, store: &KvView) -> Option<SpaceEvent> {
         let usage = store.usage();
         let has_garbage = usage.total - usage.in_use >= self.files.file_bytes_min().cast_signed();
-        has_garbage.then_some(Input::ReclaimDisk { defragments: true })
+        has_garbage.then_some(SpaceEvent::Reclaim { defragments: true })
     }
 
     /// Decides whether files are rewritten for their garbage. Returns the step that the node has to begin.
-    pub(super) fn reclaim(&mut self, view: &View, garbage: Garbage) -> Option<Input> {
+    pub(super) fn reclaim(&mut self, view: &View, garbage: Garbage) -> Option<SpaceEvent> {
         let budget = self.budget();
         // The room may be wanted for etcd's next database, so garbage does not get all of it.
         let half_store = view.kv.usage().in_use.cast_unsigned() / 2;
@@ -65,11 +64,11 @@ impl Planner {
         // Unlike an early checkpoint, the one after a thinning replaces one that cannot fit.
         let is_stuck = self.is_disk_full || self.files.is_starved();
         if is_due(garbage.in_chunks) || is_stuck && is_due(garbage.unrecorded) {
-            return Some(Input::ReclaimDisk { defragments: true });
+            return Some(SpaceEvent::Reclaim { defragments: true });
         }
         // The log goes on growing while its checkpoint is written, so that begins at half of the room.
         let frees_log = self.log.bytes_covered_by(view.index) > budget.log_room(Rollback) / 2;
         let frees = frees_log || is_due(garbage.unrecorded) || self.files.has_garbage_to_rewrite();
-        (frees && self.files.is_idle()).then_some(Input::ReclaimDisk { defragments: false })
+        (frees && self.files.is_idle()).then_some(SpaceEvent::Reclaim { defragments: false })
     }
 }

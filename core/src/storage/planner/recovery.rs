@@ -2,15 +2,15 @@
 
 use super::Planner;
 use super::layout::FileOptions;
-use crate::budget::Budget;
-use crate::entry::{HardState, RawEntry};
+use crate::basics::{Index, NodeId, Term};
+use crate::command::{HardState, RawEntry};
+use crate::raft::Budget;
 use crate::storage::disk::{Damage, DiskOp, File};
 use crate::storage::state::{
     CheckpointScan, ManifestSlots, ReadCheckpoint, RestoredImage, ScannedFile, ScannedFiles,
     StateFiles, read_manifest, repair_manifest, resume,
 };
 use crate::storage::wal::{LogPlanner, MISSING, RecoveredLog, replay};
-use crate::types::{Index, NodeId, Term};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -1,11 +1,11 @@
 //! Finds the newest state that damaged files still hold, for a member that has no peer to take it from.
 
 use super::Recovered;
-use crate::entry::HardState;
+use crate::basics::{Index, NodeId, Term};
+use crate::command::HardState;
 use crate::storage::disk::{Damage, File};
 use crate::storage::state::{CheckpointScan, ManifestSlots, ScannedFile, read_manifest};
 use crate::storage::wal::salvage_log;
-use crate::types::{Index, NodeId, Term};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Keeps the member's own files within the [disk budget](crate::disk_budget).
+//! Keeps the member's own files within the [disk budget](crate::storage::disk_budget).
 //!
 //! Once a driver reports the free space, new files shrink with it, and work that does not fit waits. A planner
 //! that gets no reports, as in a tool, plans everything, and a full disk fails its operation.
@@ -7,15 +7,13 @@
 //! none is.
 
 use super::layout::FileOptions;
-use super::{BulkJob, Planner};
-use crate::input::Input;
-use crate::raft::Extension;
+use super::{BulkJob, Planner, SpaceEvent};
+use crate::basics::{Instant, Mark};
+use crate::raft::SpillBatch;
 use crate::storage::disk::{DiskOp, File};
 use crate::storage::disk_budget::SpacePriority::{Data, Essential, Optional, Rollback};
 use crate::storage::disk_budget::{Demand, DiskBudget, FreeSpace};
-use crate::storage::spill::SpillBatch;
-use crate::types::{Instant, Mark, NodeId};
-use crate::view::View;
+use crate::store::View;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -150,14 +148,14 @@ impl Planner {
         self.space.measure_at = Instant(0);
     }
 
-    /// Takes the free space and the applied state. Returns the inputs for the node.
+    /// Takes the free space and the applied state. Returns what the node has to know, as inputs for it.
     pub fn review_space(
         &mut self,
         now: Instant,
         free: FreeSpace,
         view: &View,
         rollback: RollbackClaim,
-    ) -> Vec<Input> {
+    ) -> Vec<SpaceEvent> {
         let (was_full, held_writes) = (self.is_disk_full, self.space.holds_writes);
         // A start has only estimated what it needs.
         self.is_disk_full &= self.space.is_measured();
@@ -178,17 +176,16 @@ impl Planner {
         self.review_writes(now, is_node_freeing, rollback);
         self.schedule_review(now);
 
-        let mut inputs = Vec::new();
+        let mut events = Vec::new();
         if self.is_disk_full != was_full {
-            inputs.push(if was_full { Input::DiskFreed } else { Input::DiskFull });
+            events.push(if was_full { SpaceEvent::Freed } else { SpaceEvent::Full });
         }
         if self.space.holds_writes != held_writes {
-            let message = Extension::AwaitsRoom(self.space.holds_writes).encode();
-            inputs.push(Input::Peer { from: NodeId::NONE, message });
+            events.push(SpaceEvent::HoldsWrites(self.space.holds_writes));
         }
         let has_filled = self.is_disk_full && !was_full;
-        inputs.extend(self.reclaim_rest(&view.kv).filter(|_| has_filled).or(request));
-        inputs
+        events.extend(self.reclaim_rest(&view.kv).filter(|_| has_filled).or(request));
+        events
     }
 
     fn measure(&mut self, now: Instant, free: FreeSpace, view: &View) {

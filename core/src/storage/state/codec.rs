@@ -11,10 +11,10 @@ pub use auth::{decode_auth, encode_auth};
 pub(crate) use desired_membership::{decode_desired_membership, encode_desired_membership};
 
 use super::LeaseRecord;
-use crate::command::AlarmKind;
-use crate::members::{Cluster, Member};
+use crate::basics::{LeaseId, NodeId};
+use crate::command::{AlarmKind, Member};
 use crate::raft::Configuration;
-use crate::types::{LeaseId, NodeId};
+use crate::store::Cluster;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;

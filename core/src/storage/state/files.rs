@@ -8,7 +8,6 @@
 mod rewrites;
 mod space;
 
-use super::Checkpoint;
 use super::frame::{FRAME_BYTES, Frame, FrameKind};
 use super::held::HeldFiles;
 use super::image::{CheckpointImage, Chunks, LeaseEncoder};
@@ -17,12 +16,13 @@ use super::retention::RetainedCheckpoints;
 use super::scrub::{Scrub, ScrubRead};
 use super::search::{CHUNKS_PER_STEP, ChunkSearch, RemovalSearch};
 use super::usage::SpaceUsage;
-use crate::limits::{PAGE, SECTOR, STEP_WORK_MAX};
-use crate::mvcc::{Chunk, DamagedChunk};
+use crate::basics::limits::{PAGE, SECTOR, STEP_WORK_MAX};
+use crate::basics::{Index, Instant, Mark};
 use crate::storage::disk::{Damage, DiskOp, File};
 use crate::storage::planner::layout::{FileOptions, Placed};
 use crate::storage::wal::{StoredState, round_up, zeros};
-use crate::types::{Index, Instant, Mark};
+use crate::store::Checkpoint;
+use crate::store::mvcc::{Chunk, DamagedChunk};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec;

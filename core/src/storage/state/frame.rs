@@ -10,9 +10,9 @@
 //! starts after them. Zeros are skipped by sectors, which is where data format 1 ends them.
 
 use super::codec::FieldReader;
-use crate::limits::SECTOR;
-use crate::mvcc::{PrefixChecksum, ScatteredChunk, combine};
+use crate::basics::limits::SECTOR;
 use crate::storage::wal::checksum;
+use crate::store::mvcc::{PrefixChecksum, ScatteredChunk, combine};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

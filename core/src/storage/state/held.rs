@@ -3,7 +3,7 @@
 //! A view maps no file that is newer than its [placement](WeakPlacement). Most views are gone in a moment, so
 //! one counts only once the disk shows that a removed file goes on taking space.
 
-use crate::mvcc::{KvView, WeakPlacement};
+use crate::store::mvcc::{KvView, WeakPlacement};
 use alloc::vec::Vec;
 
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ impl HeldFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mvcc::{Chunk, Store};
+    use crate::store::mvcc::{Chunk, Store};
 
     #[test]
     fn a_view_holds_the_files_from_before_it_once_a_removed_one_shows_that() {

@@ -1,20 +1,16 @@
 //! A checkpoint in encoded form.
 
-use super::Checkpoint;
 use super::codec::{
     append_leases, begin_leases, encode_alarms, encode_auth, encode_cluster, encode_config,
     encode_leases,
 };
 use super::frame::encode_numbers;
-use crate::mvcc::{Chunk, DamagedChunk, KvView, ScatteredChunk, UnfinishedCompaction};
-use crate::types::{Index, Term};
+use crate::basics::{Index, Term};
+use crate::store::Checkpoint;
+use crate::store::mvcc::{Chunk, DamagedChunk, KvView, ScatteredChunk, UnfinishedCompaction};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
-
-#[deprecated(note = "renamed to `CheckpointImage`")]
-#[doc(hidden)]
-pub type Image = CheckpointImage;
 
 /// An encoded checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,10 +6,10 @@
 //! released only when the new one is synced.
 
 use super::codec::FieldReader;
-use crate::limits::PAGE;
-use crate::mvcc::{CompactionHash, UnfinishedCompaction};
+use crate::basics::limits::PAGE;
+use crate::basics::{Index, NodeId, Term};
 use crate::storage::wal::{checksum, index, term};
-use crate::types::{Index, NodeId, Term};
+use crate::store::mvcc::{CompactionHash, UnfinishedCompaction};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

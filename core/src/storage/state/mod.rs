@@ -4,7 +4,7 @@
 //! The cost of a checkpoint depends on the changes since the last one, not on the size of the
 //! state. Data that a durable manifest refers to is not overwritten or removed until a newer
 //! manifest is durable, so after a crash at any moment, one slot of the manifest refers to a
-//! complete checkpoint. The assumptions about the disk are those of [`crate::wal`].
+//! complete checkpoint. The assumptions about the disk are those of [`crate::storage::wal`].
 
 pub mod codec;
 mod files;
@@ -33,61 +33,15 @@ pub(crate) use scan::{ScannedFile, ScannedFiles};
 pub use scrub::ScrubRead;
 pub use transfer::{ReceivedChunk, StateDecoder, StateEncoder, TRANSFER_VERSION};
 
-use crate::auth::Auth;
+use crate::basics::{Index, NodeId, Term};
 use crate::command::AlarmKind;
-use crate::members::Cluster;
-use crate::mvcc;
 use crate::raft;
-use crate::types::{Index, LeaseId, NodeId, Term};
-use alloc::sync::Arc;
+use crate::store::auth::Auth;
+use crate::store::lease::LeaseRecord;
+use crate::store::mvcc::{self, Store};
+use crate::store::{Cluster, Restored};
 use alloc::vec::Vec;
 use bytes::Bytes;
-
-/// All state up to `index`. Once it is durable, the log up to there is not needed.
-#[derive(Clone, Debug)]
-pub struct Checkpoint {
-    /// The last entry that it covers.
-    pub index: Index,
-    /// The term of that entry.
-    pub term: Term,
-    /// How many snapshots from other members have replaced the state since the node started. Chunks
-    /// of different lineages are unrelated, even if their numbers are equal.
-    pub lineage: u64,
-    /// The key space.
-    pub kv: mvcc::KvView,
-    /// The leases, by id.
-    pub leases: Vec<LeaseRecord>,
-    /// The alarms.
-    pub alarms: Arc<Vec<(NodeId, AlarmKind)>>,
-    /// The membership.
-    pub cluster: Arc<Cluster>,
-    /// Users and roles.
-    pub auth: Arc<Auth>,
-    /// Raft's configuration.
-    pub config: raft::Configuration,
-}
-
-impl PartialEq for Checkpoint {
-    /// Two checkpoints of the same run are equal if their last entry is the same.
-    fn eq(&self, other: &Checkpoint) -> bool {
-        self.index == other.index && self.term == other.term
-    }
-}
-
-impl Eq for Checkpoint {}
-
-/// A stored lease: etcd's `leasepb.Lease`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeaseRecord {
-    /// The lease's id.
-    pub lease: LeaseId,
-    /// The granted time to live, in seconds.
-    pub ttl: i64,
-    /// The remaining seconds as of the last lease checkpoint; zero if there was none.
-    pub remaining: i64,
-}
-
-crate::code::code!(struct LeaseRecord { lease, ttl, remaining });
 
 /// A checkpoint as read from the disk. Its bytes are slices of the files' contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,4 +72,31 @@ pub struct RestoredImage {
     pub config: raft::Configuration,
     /// The compaction that was unfinished when the checkpoint was taken.
     pub compaction: Option<mvcc::UnfinishedCompaction>,
+}
+
+impl Restored {
+    /// The state of a checkpoint that was read or received. It reads the whole history, and fails if that
+    /// is inconsistent.
+    pub fn of(image: RestoredImage) -> Result<Restored, &'static str> {
+        Restored::read(image, None)
+    }
+
+    /// The same for files that may be larger than the memory; see [`Store::set_read_ahead`].
+    #[doc(hidden)]
+    pub fn read(
+        image: RestoredImage,
+        read_ahead: Option<mvcc::ReadAhead>,
+    ) -> Result<Restored, &'static str> {
+        let chunks = image.chunks.into_iter().map(|chunk| (chunk.number, chunk.bytes));
+        let restored = mvcc::RestoredStore {
+            chunks: chunks.collect(),
+            tail: image.tail,
+            dead: image.dead,
+            revision: image.revision,
+            compacted: image.compacted,
+        };
+        let store = Store::resume_from_files(restored, image.compaction, read_ahead)?;
+        let RestoredImage { index, term, leases, alarms, cluster, auth, config, .. } = image;
+        Ok(Restored { index, term, store, leases, alarms, cluster, auth, config })
+    }
 }

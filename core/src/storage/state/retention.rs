@@ -6,7 +6,7 @@
 //! rewrote. Older checkpoints are dropped early if their own files take more space than those of
 //! the newest one; otherwise a store that shrank would keep the space of its largest size.
 
-use crate::types::Index;
+use crate::basics::Index;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 

@@ -6,10 +6,10 @@
 
 use super::frame::{FRAME_BYTES, read_header};
 use super::manifest::ListedFile;
-use crate::limits::SECTOR;
+use crate::basics::Instant;
+use crate::basics::limits::SECTOR;
 use crate::storage::disk::File;
 use crate::storage::wal::checksum;
-use crate::types::Instant;
 use alloc::vec::Vec;
 use core::ops::Range;
 use core::time::Duration;

@@ -8,7 +8,7 @@
 use super::frame::{Frame, FrameKind, encode_numbers, frame_bytes};
 use super::image::{CheckpointImage, Chunks};
 use super::usage::SpaceUsage;
-use crate::limits::PAGE;
+use crate::basics::limits::PAGE;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -9,13 +9,13 @@ use super::manifest::{LISTED_MAX, ListedFile, Manifest, decode_list, encode_list
 use super::recovery::{ManifestSlots, read_manifest, resume};
 use super::scan::{ScannedFile, ScannedFiles};
 use super::usage::SpaceUsage;
-use crate::entry::{HardState, Write};
-use crate::limits::{PAGE, STEP_WORK_MAX};
-use crate::mvcc::{CompactionHash, UnfinishedCompaction};
+use crate::basics::limits::{PAGE, STEP_WORK_MAX};
+use crate::basics::{Index, Mark, NodeId, Term};
+use crate::command::{HardState, Write};
 use crate::raft::Configuration;
 use crate::storage::disk::{DiskOp, File, Lane};
 use crate::storage::planner::{FileOptions, Placed, Planner, Recovery};
-use crate::types::{Index, Mark, NodeId, Term};
+use crate::store::mvcc::{CompactionHash, UnfinishedCompaction};
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -39,8 +39,8 @@ fn image(index: u64, chunks: Vec<ImageChunk>) -> CheckpointImage {
         dead: Bytes::new(),
         leases: Bytes::from(encode_leases(&[])),
         alarms: Bytes::from(encode_alarms(&[])),
-        cluster: Bytes::from(encode_cluster(&crate::members::Cluster::default())),
-        auth: Bytes::from(encode_auth(&crate::auth::Auth::default())),
+        cluster: Bytes::from(encode_cluster(&crate::store::Cluster::default())),
+        auth: Bytes::from(encode_auth(&crate::store::auth::Auth::default())),
         config: Bytes::from(encode_config(&Configuration::default())),
     }
 }

@@ -4,16 +4,17 @@
 //!   a slot of a manifest, without files │ head │ chunks, ascending │ one frame of each other part
 //! ```
 
+use super::RestoredImage;
 use super::frame::{FRAME_BYTES, Frame, FrameKind, VERSION, read_header};
 use super::image::{CheckpointImage, ImageChunk};
 use super::manifest::{MAGIC, Manifest};
 use super::recovery::restored_image;
 use super::search::singles;
-use super::{Checkpoint, RestoredImage};
-use crate::limits::PAGE;
-use crate::mvcc::{Chunk, KvView};
+use crate::basics::NodeId;
+use crate::basics::limits::PAGE;
 use crate::storage::wal::checksum;
-use crate::types::NodeId;
+use crate::store::Checkpoint;
+use crate::store::mvcc::{Chunk, KvView};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec;
 use alloc::vec::Vec;
@@ -255,10 +256,10 @@ impl Unread {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::basics::{Index, Term};
     use crate::command::Put;
-    use crate::mvcc::Store;
-    use crate::node::Restored;
-    use crate::types::{Index, Term};
+    use crate::store::Restored;
+    use crate::store::mvcc::Store;
     use alloc::format;
 
     fn state() -> Checkpoint {

@@ -5,8 +5,8 @@
 
 use super::frame::{Frame, FrameKind, decode_numbers};
 use super::manifest::ListedFile;
-use crate::limits::{PAGE, STEP_WORK_MAX};
-use crate::paged::PagedMap;
+use crate::basics::PagedMap;
+use crate::basics::limits::{PAGE, STEP_WORK_MAX};
 use crate::storage::disk_budget::worth_freeing;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -8,9 +8,9 @@
 use super::record::{
     BatchHeader, FIRST_BATCH, Framing, HEAD_BYTES, LogRecord, SegmentHeader, decode_front_batch,
 };
-use crate::entry::RawEntry;
-use crate::limits::SECTOR;
-use crate::types::{Index, Term};
+use crate::basics::limits::SECTOR;
+use crate::basics::{Index, Term};
+use crate::command::RawEntry;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;

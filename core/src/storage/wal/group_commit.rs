@@ -14,7 +14,7 @@
 //! On a slow disk the wait for the commit in flight is up to half of a write's latency. If the disk can overlap
 //! commits, they start at even intervals instead, so that a write waits only for a part of one.
 
-use crate::types::Instant;
+use crate::basics::Instant;
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
@@ -87,7 +87,7 @@ impl GroupCommit {
     /// Whether a commit of this size starts at once, whatever [`until`](GroupCommit::until) says.
     #[must_use]
     pub fn is_large(bytes: u64) -> bool {
-        bytes >= crate::limits::LARGE_COMMIT_BYTES
+        bytes >= crate::basics::limits::LARGE_COMMIT_BYTES
     }
 
     /// Sets whether the disk can have several commits in flight.
@@ -242,7 +242,7 @@ mod tests {
     use super::{
         CHECK_INTERVAL, GroupCommit, OVERLAP_INTERVAL_MIN, OVERLAP_MAX, WAIT_FACTOR, WAIT_MAX,
     };
-    use crate::types::Instant;
+    use crate::basics::Instant;
     use core::time::Duration;
 
     const SYNC: Duration = Duration::from_millis(1);

@@ -7,7 +7,7 @@
 use super::record::{FIRST_BATCH, zeros};
 use super::seal::Seal;
 use super::{BatchInFlight, LogPlanner, OpenSegment, RecoveredLog, SpareSegment, round_up};
-use crate::limits::PAGE;
+use crate::basics::limits::PAGE;
 use crate::storage::disk::{DiskOp, File};
 use alloc::vec;
 use alloc::vec::Vec;

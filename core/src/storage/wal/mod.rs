@@ -57,9 +57,9 @@ pub(crate) use salvage::salvage_log;
 use super::disk::{DiskOp, File, SEGMENT_ZEROS};
 use super::disk_budget::FILES_PER_ROOM;
 use super::planner::layout::FileOptions;
-use crate::entry::{Entry, EntryKind, HardState, Payload, RawEntry, Write};
-use crate::limits::{FIRST_SEGMENT_BYTES, PAGE, SECTOR};
-use crate::types::{Index, Mark, Term};
+use crate::basics::limits::{FIRST_SEGMENT_BYTES, PAGE, SECTOR};
+use crate::basics::{Index, Mark, Term};
+use crate::command::{Entry, EntryKind, HardState, Payload, RawEntry, Write};
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -67,13 +67,6 @@ use bytes::Bytes;
 use in_place::InPlaceStart;
 use record::{FIRST_BATCH, LogRecord, SegmentHeader, batch_bytes, encode_batch};
 use seal::Seal;
-
-#[deprecated(note = "renamed to `GroupCommit`")]
-#[doc(hidden)]
-pub type Gathering = GroupCommit;
-#[deprecated(note = "renamed to `LogContents`")]
-#[doc(hidden)]
-pub type Held = LogContents;
 
 /// A segment is at most this many times as long as the state, or as the first segment if that is
 /// longer. So the log of a small store is small, and that of a busy one seldom starts a segment.

@@ -12,10 +12,10 @@
 //! batch can be verified without the chain, and a client's data cannot imitate a header, because
 //! clients never see the seed.
 
-use crate::entry::{EntryKind, HardState};
-use crate::limits::{PAGE, SECTOR};
+use crate::basics::limits::{PAGE, SECTOR};
+use crate::basics::{Index, NodeId, Term};
+use crate::command::{EntryKind, HardState};
 use crate::storage::state::codec::FieldReader;
-use crate::types::{Index, NodeId, Term};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use crc32fast::Hasher;

@@ -2,10 +2,10 @@
 
 use super::LogSegment;
 use super::record::{BatchHeader, FIRST_BATCH, Framing, LogRecord, SegmentHeader, decode_batch};
-use crate::entry::{HardState, RawEntry};
-use crate::limits::{PAGE, SECTOR};
+use crate::basics::limits::{PAGE, SECTOR};
+use crate::basics::{Index, NodeId, Term};
+use crate::command::{HardState, RawEntry};
 use crate::storage::disk::{Damage, File};
-use crate::types::{Index, NodeId, Term};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -6,9 +6,9 @@
 
 use super::record::{FIRST_BATCH, LogRecord, SegmentHeader, decode_batch};
 use super::recovery::{MISSING, RecoveredLog, SegmentKind, batch_headers, kind, lost_segment};
-use crate::entry::RawEntry;
+use crate::basics::{Index, NodeId};
+use crate::command::RawEntry;
 use crate::storage::disk::{Damage, File};
-use crate::types::{Index, NodeId};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;

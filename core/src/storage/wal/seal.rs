@@ -11,8 +11,8 @@
 
 use super::record::{LogRecord, batch_bytes};
 use super::{BatchInFlight, LogPlanner, OpenSegment};
+use crate::basics::{Index, Instant, Term};
 use crate::storage::disk::{DiskOp, File};
-use crate::types::{Index, Instant, Term};
 use alloc::vec::Vec;
 use core::time::Duration;
 

@@ -2,10 +2,10 @@
 
 use super::record::{FIRST_BATCH, batch_bytes};
 use super::{LogPlanner, SpareSegment, round_up};
-use crate::limits::PAGE;
+use crate::basics::Index;
+use crate::basics::limits::PAGE;
 use crate::storage::disk::File;
 use crate::storage::planner::layout::FileOptions;
-use crate::types::Index;
 use alloc::vec::Vec;
 
 impl LogPlanner {

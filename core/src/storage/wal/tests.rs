@@ -5,9 +5,9 @@ use super::record::{
     BatchHeader, FIRST_BATCH, Framing, LogRecord, SegmentHeader, decode_batch, encode_batch,
 };
 use super::{replay, round_up};
-use crate::entry::{EntryKind, HardState};
-use crate::limits::PAGE;
-use crate::types::{Index, NodeId, Term};
+use crate::basics::limits::PAGE;
+use crate::basics::{Index, NodeId, Term};
+use crate::command::{EntryKind, HardState};
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;

@@ -11,10 +11,12 @@
 //! ```
 
 use crate::script;
-use keel_core::auth::{Access, Auth, AuthReply, Denial, Identity, Permission, Request, User};
 use keel_core::command::{Command, Delete, Op, Put, Range, Txn};
-use keel_core::lease::Lessor;
-use keel_core::state::codec::{decode_auth, encode_auth};
+use keel_core::storage::state::codec::{decode_auth, encode_auth};
+use keel_core::store::auth::{
+    Access, Auth, AuthReply, Denial, Identity, Permission, Request, User,
+};
+use keel_core::store::lease::Lessor;
 use keel_core::{Instant, Keys, LeaseId};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -4,9 +4,8 @@ mod property;
 
 use crate::script;
 use crate::times::{nanos, time};
-use keel_core::lease::Lessor;
-use keel_core::state::LeaseRecord;
-use keel_core::types::{Instant, LeaseId};
+use keel_core::store::lease::{LeaseRecord, Lessor};
+use keel_core::{Instant, LeaseId};
 use std::time::Duration;
 
 struct State {

@@ -2,9 +2,8 @@
 //! reported.
 
 use bytes::Bytes;
-use keel_core::Refusal;
-use keel_core::lease::{Lessor, Renewal};
-use keel_core::types::{Instant, LeaseId};
+use keel_core::store::lease::{Lessor, Renewal};
+use keel_core::{Instant, LeaseId, Refusal};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use std::collections::{BTreeMap, BTreeSet};

@@ -17,7 +17,7 @@ use keel_core::command::{
     Compare, Delete, Op, OpReply, Operand, Put, Range, RangeReply, Relation, SortOrder, SortTarget,
     Txn, TxnReply,
 };
-use keel_core::mvcc::{Compaction, KvView, RestoredStore, Store, record};
+use keel_core::store::mvcc::{Compaction, KvView, RestoredStore, Store, record};
 use keel_core::{Event, Keys, LeaseId};
 use std::collections::BTreeMap;
 

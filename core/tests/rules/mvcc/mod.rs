@@ -13,13 +13,13 @@ fn scripts() {
 /// The revision is read from a file, so it may have any value.
 #[test]
 fn a_compacted_revision_without_end_brings_nobody_down() {
-    let record = keel_core::mvcc::record::encode;
+    let record = keel_core::store::mvcc::record::encode;
     let mut bytes = Vec::new();
-    let fields = keel_core::mvcc::record::Fields { key: b"k", ..Default::default() };
+    let fields = keel_core::store::mvcc::record::Fields { key: b"k", ..Default::default() };
     record(&fields, &mut bytes);
     let at = keel_core::Revision { main: 2, sub: 0 };
     let records = [(at, false, bytes::Bytes::from(bytes))];
-    let store = keel_core::mvcc::Store::from_records(records, 2, i64::MAX).expect("a store");
+    let store = keel_core::store::mvcc::Store::from_records(records, 2, i64::MAX).expect("a store");
     assert_eq!(store.compacted(), i64::MAX);
 }
 
@@ -27,10 +27,14 @@ fn a_compacted_revision_without_end_brings_nobody_down() {
 #[test]
 fn a_history_that_is_compacted_beyond_its_end_is_refused() {
     let restore = |compacted| {
-        let tail = keel_core::mvcc::Store::new().view().tail();
-        let at =
-            keel_core::mvcc::RestoredStore { tail, revision: 5, compacted, ..Default::default() };
-        keel_core::mvcc::Store::restore(at).map(|store| store.revision())
+        let tail = keel_core::store::mvcc::Store::new().view().tail();
+        let at = keel_core::store::mvcc::RestoredStore {
+            tail,
+            revision: 5,
+            compacted,
+            ..Default::default()
+        };
+        keel_core::store::mvcc::Store::restore(at).map(|store| store.revision())
     };
     assert_eq!(restore(5), Ok(5));
     assert_eq!(restore(6), Err("the history is compacted beyond its end"));
@@ -40,7 +44,7 @@ fn a_history_that_is_compacted_beyond_its_end_is_refused() {
 #[test]
 fn a_store_costs_what_it_holds_however_much_was_written_before() {
     use keel_core::command::{Keys, Put, Range};
-    use keel_core::mvcc::{Compaction, RestoredStore, Store};
+    use keel_core::store::mvcc::{Compaction, RestoredStore, Store};
     const WRITES: i64 = 1 << 50;
     let put = |store: &mut Store, key: i64| {
         let put = Put { key: key.to_string().into(), ..Put::default() };
@@ -72,11 +76,11 @@ fn a_store_costs_what_it_holds_however_much_was_written_before() {
 #[test]
 fn a_chunk_that_no_history_comes_to_is_refused() {
     let restore = |number: u64| {
-        let mut tail = keel_core::mvcc::Store::new().view().tail().to_vec();
+        let mut tail = keel_core::store::mvcc::Store::new().view().tail().to_vec();
         tail[..8].copy_from_slice(&number.to_le_bytes());
         let (tail, revision) = (tail.into(), 5);
-        let at = keel_core::mvcc::RestoredStore { tail, revision, ..Default::default() };
-        keel_core::mvcc::Store::restore(at).map(|store| store.revision())
+        let at = keel_core::store::mvcc::RestoredStore { tail, revision, ..Default::default() };
+        keel_core::store::mvcc::Store::restore(at).map(|store| store.revision())
     };
     assert_eq!(restore(1_000), Ok(5));
     assert!(restore(u64::MAX / 2).is_err());
@@ -86,13 +90,13 @@ fn a_chunk_that_no_history_comes_to_is_refused() {
 /// while the version that it deleted is still in another one.
 #[test]
 fn what_was_deleted_and_compacted_is_dead_after_a_restart() {
-    let mut store = keel_core::mvcc::Store::new();
-    let put = |store: &mut keel_core::mvcc::Store, key: String| {
+    let mut store = keel_core::store::mvcc::Store::new();
+    let put = |store: &mut keel_core::store::mvcc::Store, key: String| {
         let put =
             keel_core::command::Put { key: key.into(), value: "v".into(), ..Default::default() };
         store.put(&put, &|_| true).expect("a put is taken");
     };
-    let delete = |store: &mut keel_core::mvcc::Store, key: &'static str| {
+    let delete = |store: &mut keel_core::store::mvcc::Store, key: &'static str| {
         let keys = keel_core::Keys::One(key.into());
         store.delete(&keel_core::command::Delete { keys, prev_kv: false });
     };
@@ -108,7 +112,7 @@ fn what_was_deleted_and_compacted_is_dead_after_a_restart() {
     }
     put(&mut store, String::from("a2"));
     store.compact(store.revision()).expect("it is the newest");
-    while store.compact_step(7) != keel_core::mvcc::Compaction::Idle {}
+    while store.compact_step(7) != keel_core::store::mvcc::Compaction::Idle {}
     let again = commands::reopened(&store);
     assert_eq!(again.view().get(b"a1"), None, "it was deleted");
     assert_eq!(again.view().hash(0), store.view().hash(0));
@@ -120,7 +124,7 @@ fn what_was_deleted_and_compacted_is_dead_after_a_restart() {
 #[test]
 fn the_mark_of_a_raised_revision_is_no_key() {
     use keel_core::command::Range;
-    use keel_core::mvcc::{Compaction, Import};
+    use keel_core::store::mvcc::{Compaction, Import};
     use keel_core::{Keys, Revision};
     let mut import = Import::new();
     let at = |main| Revision { main, sub: 0 };
@@ -149,13 +153,13 @@ fn the_mark_of_a_raised_revision_is_no_key() {
 #[test]
 fn a_count_at_an_older_revision_is_the_number_of_keys_found() {
     use keel_core::command::{Delete, Keys, Put, Range};
-    let mut store = keel_core::mvcc::Store::new();
+    let mut store = keel_core::store::mvcc::Store::new();
     let key = |n: usize| bytes::Bytes::from(format!("/{}/{n:03}", n % 2));
-    let put = |store: &mut keel_core::mvcc::Store, n: usize| {
+    let put = |store: &mut keel_core::store::mvcc::Store, n: usize| {
         let put = Put { key: key(n), value: "v".into(), ..Default::default() };
         store.put(&put, &|_| true).expect("it is allowed");
     };
-    let delete = |store: &mut keel_core::mvcc::Store, n: usize| {
+    let delete = |store: &mut keel_core::store::mvcc::Store, n: usize| {
         store.delete(&Delete { keys: Keys::One(key(n)), prev_kv: false });
     };
     (0..400).for_each(|n| put(&mut store, n));
@@ -191,9 +195,9 @@ fn a_count_at_an_older_revision_is_the_number_of_keys_found() {
 /// A member serves nobody during a step, so a step over large values takes fewer of them.
 #[test]
 fn a_compaction_hashes_little_in_one_step_however_large_the_values_are() {
-    use keel_core::mvcc::Compaction;
+    use keel_core::store::mvcc::Compaction;
     for (value_bytes, expected) in [(10, 2..4), (128 * 1024, 7..12)] {
-        let mut store = keel_core::mvcc::Store::new();
+        let mut store = keel_core::store::mvcc::Store::new();
         for _ in 0..100 {
             let value = vec![b'v'; value_bytes].into();
             let put = keel_core::command::Put { key: "k".into(), value, ..Default::default() };
@@ -213,7 +217,7 @@ fn a_compaction_hashes_little_in_one_step_however_large_the_values_are() {
 #[test]
 fn a_compaction_goes_on_after_a_restart() {
     use keel_core::command::{Delete, Keys, Put};
-    use keel_core::mvcc::{Compaction, Store};
+    use keel_core::store::mvcc::{Compaction, Store};
     let mut store = Store::new();
     for nth in 0..300 {
         let key = bytes::Bytes::from(format!("{}", nth % 17));
@@ -260,7 +264,7 @@ fn a_range_announces_what_it_reads_and_little_more() {
     use keel_core::command::{Keys, Put, Range, SortOrder};
     use std::cell::RefCell;
     thread_local!(static ANNOUNCED: RefCell<Vec<Vec<u8>>> = RefCell::default());
-    let mut store = keel_core::mvcc::Store::new();
+    let mut store = keel_core::store::mvcc::Store::new();
     store.set_read_ahead(Some(|versions| {
         // The long ones are the fronts of chunks.
         ANNOUNCED.with_borrow_mut(|all| {
@@ -291,8 +295,8 @@ fn a_range_announces_what_it_reads_and_little_more() {
 #[test]
 fn a_chunk_that_loses_nothing_costs_a_compaction_as_much_as_one_version() {
     use keel_core::command::Put;
-    use keel_core::mvcc::Compaction;
-    let mut store = keel_core::mvcc::Store::new();
+    use keel_core::store::mvcc::Compaction;
+    let mut store = keel_core::store::mvcc::Store::new();
     let mut compact_after = |puts: usize| {
         for nth in 0..puts {
             let key = bytes::Bytes::from(nth.to_string());
@@ -309,7 +313,7 @@ fn a_chunk_that_loses_nothing_costs_a_compaction_as_much_as_one_version() {
 #[test]
 fn large_values_do_not_stay_in_the_tail() {
     use keel_core::command::Put;
-    use keel_core::mvcc::Store;
+    use keel_core::store::mvcc::Store;
     let mut store = Store::new();
     let put = Put { key: "k".into(), value: vec![b'v'; 400_000].into(), ..Put::default() };
     for _ in 0..10 {

@@ -4,7 +4,7 @@
 use super::commands::{format_record, reopened};
 use bytes::Bytes;
 use keel_core::command::{Delete, Op, Put, Range, Txn};
-use keel_core::mvcc::{Chunk, Compaction, KvView, Store, Stored};
+use keel_core::store::mvcc::{Chunk, Compaction, KvView, Store, Stored};
 use keel_core::{Keys, LeaseId, Refusal};
 use proptest::prelude::*;
 use std::collections::BTreeMap;

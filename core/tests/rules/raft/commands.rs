@@ -22,12 +22,11 @@
 
 use bytes::Bytes;
 use keel_core::command::Command;
-use keel_core::entry::HardState;
 use keel_core::raft::{
     Body, Change, ChangeStep, Configuration, Message, Raft, RaftOptions, Ready, Start,
 };
 use keel_core::{
-    Entry, Index, Instant, Mark, NodeId, Note, Payload, Proposal, Term, Ticket, Write,
+    Entry, HardState, Index, Instant, Mark, NodeId, Note, Payload, Proposal, Term, Ticket, Write,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -17,11 +17,10 @@
 use super::store::{Change, Store};
 use crate::times::{nanos, time};
 use bytes::Bytes;
-use keel_core::types::Instant;
 use keel_core::watch::{
     Delivery, Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit, WatchResponse,
 };
-use keel_core::{Batch, Event, Keys};
+use keel_core::{Batch, Event, Instant, Keys};
 use std::sync::Arc;
 
 pub(crate) struct State {

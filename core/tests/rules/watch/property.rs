@@ -2,11 +2,10 @@
 
 use super::store::{Change, Store};
 use bytes::Bytes;
-use keel_core::types::{Instant, Revision};
 use keel_core::watch::{
     Delivery, Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit, WatchResponse,
 };
-use keel_core::{Event, Keys};
+use keel_core::{Event, Instant, Keys, Revision};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use std::collections::BTreeMap;

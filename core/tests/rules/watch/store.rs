@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use keel_core::command::{Delete, Keys, Op, Put, Txn};
-use keel_core::types::Index;
-use keel_core::{Batch, View, mvcc};
+use keel_core::store::mvcc;
+use keel_core::{Batch, Index, View};
 use std::sync::Arc;
 
 /// A change of a key; `None` as the value means a deletion.

@@ -11,10 +11,10 @@ use crate::storage::{
 };
 use crate::{BoxedTask, Failure};
 use bytes::Bytes;
-use keel_core::disk::File;
-use keel_core::disk_budget::FreeSpace;
-use keel_core::mvcc::ReadAhead;
-use keel_core::startup::Transition;
+use keel_core::membership::startup::Transition;
+use keel_core::storage::disk::File;
+use keel_core::storage::disk_budget::FreeSpace;
+use keel_core::store::mvcc::ReadAhead;
 use keel_core::{Plan, Planner};
 use keel_wire::files::{MemorySpill, Spill};
 use std::future::poll_fn;
@@ -399,7 +399,7 @@ pub async fn carry_out<D: Disk>(disk: &mut D, planner: &mut Planner) -> Result<(
 
 impl DiskFailure {
     /// Whether data may be lost, so that nothing later in the lane may succeed. None is if a
-    /// [`DiskOp::Allocate`](keel_core::disk::DiskOp::Allocate) has found no space, which a [`Disk`] reports with the
+    /// [`DiskOp::Allocate`](keel_core::storage::disk::DiskOp::Allocate) has found no space, which a [`Disk`] reports with the
     /// action `allocate`.
     #[must_use]
     pub fn ends_lane(&self) -> bool {

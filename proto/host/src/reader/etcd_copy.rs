@@ -3,8 +3,9 @@
 use crate::Failure;
 use bytes::Bytes;
 use keel_core::command::AlarmKind;
-use keel_core::members::{Cluster, minor};
+use keel_core::members::Cluster;
 use keel_core::rollback::EtcdFile;
+use keel_core::store::minor;
 use keel_core::{Config, Index, NodeId, Term};
 use keel_wire::files::bbolt::Backend;
 use keel_wire::files::import::{Imported, check_fit, import_stream};

@@ -3,14 +3,13 @@
 use super::etcd_copy::EtcdCopy;
 use crate::Failure;
 use bytes::Bytes;
-use keel_core::mvcc::ReadAhead;
-use keel_core::node::{EntryReplay, Restored, idle_config};
-use keel_core::planner::Recovered;
+use keel_core::node::{EntryReplay, idle_config};
 use keel_core::rollback::{
     CopyChoice, DatabaseOutline, Divergence, EtcdOutline, NewestCopy, choose_copy, compare_overlap,
 };
-use keel_core::state::Checkpoint;
-use keel_core::{Entry, HardState, Index, RawEntry};
+use keel_core::storage::planner::Recovered;
+use keel_core::store::mvcc::ReadAhead;
+use keel_core::{Checkpoint, Entry, HardState, Index, RawEntry, Restored};
 use keel_wire::files::FileError;
 use keel_wire::files::bbolt::{Backend, Damage};
 use keel_wire::files::import::decode;

@@ -1,8 +1,8 @@
 //! The log's segments, read while the server writes them.
 
 use bytes::Bytes;
-use keel_core::disk::File;
-use keel_core::wal::{LogSource, Unreadable};
+use keel_core::storage::disk::File;
+use keel_core::storage::wal::{LogSource, Unreadable};
 use keel_storage::tuning;
 use std::fs;
 use std::io::{self, Read, Seek, SeekFrom};

@@ -1,6 +1,6 @@
 //! The bounded queue between the driver and the recorder's thread, which takes all items at once.
 
-use keel_core::recording::{RecordingWriter, Writer};
+use keel_core::node::recording::{RecordingWriter, Writer};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

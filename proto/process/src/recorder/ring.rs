@@ -5,7 +5,7 @@
 //! includes files of earlier processes: a server that crashed is restarted before anybody looks at
 //! its recording.
 
-use keel_core::recording::{
+use keel_core::node::recording::{
     CODE_VERSION, FRAME_MAX, FrameWriter, RecordingHeader, RecordingKind, Writer,
 };
 use keel_host::Failure;

@@ -5,13 +5,12 @@ use super::Recorder;
 use super::queue::{Item, Queue};
 use super::ring::{AUTOMATIC_MIN, Ring, StateTooLarge};
 use crate::clock::SystemClock;
-use keel_core::entry::RawEntry;
 use keel_core::members::{Cluster, Member};
 use keel_core::node::AutoCompaction;
-use keel_core::recording::{
+use keel_core::node::recording::{
     Reader, RecordedEvent, RecordingStream, RecordingWriter, Replay, Writer, read,
 };
-use keel_core::{Config, Entry, Input, Instant, NodeId, Resources, Ticket};
+use keel_core::{Config, Entry, Input, Instant, NodeId, RawEntry, Resources, Ticket};
 use keel_host::Logger;
 use keel_server::RecordedNode;
 use keel_server::config::{Level, LogFormat, RecorderConfig};

@@ -6,7 +6,8 @@
 use super::ServiceContext;
 use super::identity::CallerIdentity;
 use keel_core::command::Command;
-use keel_core::members::{Cluster, minor};
+use keel_core::members::Cluster;
+use keel_core::store::minor;
 use keel_wire::messages::pb::membershippb;
 use keel_wire::messages::refusal::{self, BadRequest};
 use keel_wire::messages::wire::etcdserverpb as pb;

@@ -3,15 +3,14 @@
 
 use super::ServiceContext;
 use crate::admission::Account;
-use crate::identity::TokenKind;
-use crate::identity::jwt;
+use crate::identity::{TokenKind, jwt};
 use crate::node::handle::Handle;
 use crate::telemetry::audit::CallRecord;
 use crate::telemetry::spans::Span;
 use crate::telemetry::timing::Timing;
 use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap, HeaderValue};
-use keel_core::auth::{Denial, Identity, Use};
+use keel_core::store::auth::{Denial, Identity, Use};
 use keel_core::watch::WatchPermit;
 use keel_core::{Index, Keys, Order, Refusal, View};
 use keel_host::tls::CommonName;
@@ -304,7 +303,7 @@ impl ServiceContext {
         &self,
         shown: &CallerIdentity,
         view: &View,
-        permitted: impl FnOnce(&keel_core::auth::Auth, Option<&Identity>) -> Result<(), Denial>,
+        permitted: impl FnOnce(&keel_core::store::auth::Auth, Option<&Identity>) -> Result<(), Denial>,
     ) -> Result<(), Status> {
         if !view.auth.is_enabled() {
             return Ok(());

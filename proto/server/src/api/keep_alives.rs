@@ -7,7 +7,7 @@ use crate::node::LeaderResponse;
 use crate::node::renewals::BatchedRenewal;
 use crate::telemetry::spans::Span;
 use http::StatusCode;
-use keel_core::auth::Use;
+use keel_core::store::auth::Use;
 use keel_core::{LeaseId, Refusal, Reply};
 use keel_wire::messages::refusal;
 use keel_wire::messages::wire::etcdserverpb as pb;

@@ -11,14 +11,13 @@ use super::identity::CallerIdentity;
 use crate::admission::Charge;
 use crate::node::hub::{HubStream, memory_of};
 use bytes::Bytes;
-use keel_core::mvcc::record::{self, Fields};
+use keel_core::store::mvcc::record::{self, Fields};
 use keel_core::watch::{Outgoing, Watch, WatchResponse};
 use keel_core::{Event, Keys, NodeId, Refusal};
 use keel_wire::messages::convert::keys;
 use keel_wire::messages::refusal;
 use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
-use pb::KvService;
-use pb::LeaseService;
+use pb::{KvService, LeaseService};
 use std::future::poll_fn;
 use tonic::{Code, Status};
 

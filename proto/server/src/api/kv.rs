@@ -10,10 +10,9 @@ use crate::admission::Account;
 use crate::rpcs::{self, RPCS};
 use keel_core::command::{
     Command, DeleteReply, Kind, Op, OpReply, PutReply, Range, RangeReply, SortOrder, SortTarget,
-    Txn, TxnReply,
+    Txn, TxnReply, put_cost,
 };
-use keel_core::mvcc::KvView;
-use keel_core::node::put_cost;
+use keel_core::store::mvcc::KvView;
 use keel_core::{LeaseId, Order, Proposal, Refusal, Reply, Ticket, View};
 use keel_host::Time;
 use keel_wire::messages::convert::{Operation, propose, propose_again, request};

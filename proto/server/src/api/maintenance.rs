@@ -6,9 +6,8 @@ use crate::telemetry::audit::CallRecord;
 use crate::telemetry::health;
 use bytes::Bytes;
 use keel_core::command::AlarmKind;
-use keel_core::mvcc::{DamagedChunk, KvView};
-use keel_core::state::Checkpoint;
-use keel_core::{HealthCause, NodeId, Order, Reply};
+use keel_core::store::mvcc::{DamagedChunk, KvView};
+use keel_core::{Checkpoint, HealthCause, NodeId, Order, Reply};
 use keel_host::yield_now;
 use keel_wire::files::bbolt::{
     Contents, Export, Survey, Trailer, WholeHash, check_names, stated_version, survey,
@@ -220,7 +219,7 @@ impl ServiceContext {
     pub(crate) async fn hash_kv_for_peer(
         &self,
         revision: i64,
-    ) -> Result<keel_core::mvcc::Hash, Status> {
+    ) -> Result<keel_core::store::mvcc::Hash, Status> {
         let of_zero =
             self.handle.latest().kv.compaction_hashes().iter().find(|it| it.revision == 0).copied();
         match of_zero.filter(|_| revision == 0) {
@@ -229,7 +228,10 @@ impl ServiceContext {
         }
     }
 
-    pub(crate) async fn hash_kv_at(&self, revision: i64) -> Result<keel_core::mvcc::Hash, Status> {
+    pub(crate) async fn hash_kv_at(
+        &self,
+        revision: i64,
+    ) -> Result<keel_core::store::mvcc::Hash, Status> {
         let begun = self.info.timing.now();
         let view = self.handle.latest();
         check_intact(&view.kv)?;

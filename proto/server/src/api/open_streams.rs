@@ -8,7 +8,7 @@ use super::open_watches::OpenWatches;
 use super::redirect::{ConnectionRedirects, resumes_streams};
 use super::resume::ResumeCost;
 use http::{Extensions, HeaderMap};
-use keel_core::mvcc::KvView;
+use keel_core::store::mvcc::KvView;
 use keel_core::{Instant, Refusal};
 use keel_wire::messages::refusal;
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@ use super::resume::{ResumeCost, ResumeHabit, ResumePoint};
 use crate::admission::Charge;
 use crate::telemetry::spans::Span;
 use keel_core::Keys;
-use keel_core::mvcc::KvView;
+use keel_core::store::mvcc::KvView;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -120,7 +120,7 @@ pub(super) mod tests {
     use super::ResumeHabit::{AfterHeader, AfterProgress, AtHeader};
     use super::*;
     use keel_core::command::Put;
-    use keel_core::mvcc::Store;
+    use keel_core::store::mvcc::Store;
 
     /// A store in which `a` has changed at revision 2, and `b` at revisions 3 and 4.
     pub(in crate::api) fn store(compacted: Option<i64>) -> KvView {

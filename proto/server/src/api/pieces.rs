@@ -14,7 +14,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use http::{HeaderMap, Response};
 use http_body::{Body as _, Frame};
 use http_body_util::StreamBody;
-use keel_core::mvcc::{DetachedList, KvView, Outline, RecordList};
+use keel_core::store::mvcc::{DetachedList, KvView, Outline, RecordList};
 use keel_transport::frequent::PREFIX;
 use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
 use pb::response_op::Response as OpResponse;
@@ -582,7 +582,7 @@ impl WithRecords for pb::TxnResponse {
 mod tests {
     use super::*;
     use crate::admission::Admission;
-    use keel_core::rng::Rng;
+    use keel_core::basics::Rng;
     use keel_host::fixed::now;
     use std::pin::pin;
 
@@ -628,7 +628,8 @@ mod tests {
             let prev_kvs = vec![Stored(value.clone())];
             let deleted =
                 Outlined::whole(pb::DeleteRangeResponse { prev_kvs, ..Default::default() });
-            let pieces = deleted.into_pieces(&account, &keel_core::mvcc::Store::new().view());
+            let pieces =
+                deleted.into_pieces(&account, &keel_core::store::mvcc::Store::new().view());
             let mut first = pin!(async { pieces?.compressed().await?.next().await });
             let first = (0..1000).find_map(|_| now(first.as_mut())).expect("it only yields");
             let first = first.expect("the deletion was applied").expect("it has a prefix");
@@ -641,7 +642,7 @@ mod tests {
         let kvs = vec![Stored(vec![0; 1 << 20].into()); 4096];
         let answer = Outlined::whole(pb::RangeResponse { kvs, ..Default::default() });
         let refused = answer
-            .into_pieces(&Account::default(), &keel_core::mvcc::Store::new().view())
+            .into_pieces(&Account::default(), &keel_core::store::mvcc::Store::new().view())
             .expect_err("it has 4 GiB");
         assert_eq!(
             refused.message(),

@@ -7,7 +7,7 @@ use crate::admission::{Account, KeptView};
 use crate::telemetry::metrics::InProgress;
 use futures_util::stream::{self, Stream};
 use keel_core::command::{Range, SortTarget};
-use keel_core::mvcc::Outline;
+use keel_core::store::mvcc::Outline;
 use keel_core::{Keys, View};
 use keel_wire::messages::refusal;
 use keel_wire::messages::wire::etcdserverpb as pb;

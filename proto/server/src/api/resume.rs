@@ -3,7 +3,7 @@
 use super::redirect::CLIENT_VERSION;
 use http::HeaderMap;
 use keel_core::Keys;
-use keel_core::mvcc::KvView;
+use keel_core::store::mvcc::KvView;
 use keel_wire::messages::health::FAILOVER_HEADER;
 
 /// A revision with more changes than this is taken to concern every watch.

@@ -1,4 +1,4 @@
-//! What a [shadow](keel_core::shadow) shares with its trial: the thread that compares it with the voters, and keeps
+//! What a [shadow](keel_core::membership::shadow) shares with its trial: the thread that compares it with the voters, and keeps
 //! its record on the disk.
 
 use super::{ServiceContext, Services};

@@ -4,7 +4,7 @@
 use crate::node::handle::Handle;
 use bytes::Bytes;
 use keel_core::command::{Keys, Range};
-use keel_core::mvcc::record;
+use keel_core::store::mvcc::record;
 use tonic::Status;
 
 /// What is not sent yet of an encoded key-value.

@@ -8,7 +8,7 @@ mod signatures;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use keel_core::auth::{Auth, Identity};
+use keel_core::store::auth::{Auth, Identity};
 use ring::digest::{SHA256, digest};
 use serde::Serialize;
 use serde_json::{Map, Value};

@@ -10,7 +10,7 @@ use super::runtime::ServerRuntime;
 use super::startup::actions::{InitialState, load};
 use super::startup::server::{RunningServer, ServerParts, start_member};
 use super::storage::{read_files, write_log};
-use keel_core::planner::{FileOptions, Recovered};
+use keel_core::storage::planner::{FileOptions, Recovered};
 use keel_core::{Boot, Instant, Planner, Resources};
 use keel_host::disk::{Disk, Released};
 use keel_host::{AnyHost, Failure, Host, Logger, Time};

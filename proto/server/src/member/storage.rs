@@ -1,10 +1,10 @@
 //! Reads and writes a member's own files while no driver runs.
 
 use super::config::Config;
-use keel_core::disk::{Damage, File, Lane};
-use keel_core::planner::{FileOptions, Recovered, Recovery, salvage};
-use keel_core::startup::StartStage;
-use keel_core::wal::LogOwner;
+use keel_core::membership::startup::StartStage;
+use keel_core::storage::disk::{Damage, File, Lane};
+use keel_core::storage::planner::{FileOptions, Recovered, Recovery, salvage};
+use keel_core::storage::wal::LogOwner;
 use keel_core::{Index, NodeId, Planner};
 use keel_host::Failure;
 use keel_host::disk::{DiskFailure, damaged, damaged_at};

@@ -7,8 +7,8 @@ use super::renewals::{BatchedRenewal, RenewalQueue};
 use crate::admission::Account;
 use bytes::Bytes;
 use keel_core::archive::ArchiveFormat;
-use keel_core::auth::{Token, Tokens};
 use keel_core::raft::Change;
+use keel_core::store::auth::{Token, Tokens};
 use keel_core::{
     Index, Input, Instant, LeaseId, MemberHealth, NodeId, Order, Proposal, Refusal, Reply, Status,
     Term, Ticket, View,

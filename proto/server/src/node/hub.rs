@@ -12,14 +12,13 @@
 use crate::admission::Account;
 use crate::node::handle::Handle;
 use crate::telemetry::metrics::{HubCounts, Metrics, events};
-use keel_core::Instant;
+use keel_core::basics::steps::{Pace, at_once};
 use keel_core::limits::WATCH_STEP_MAX;
-use keel_core::output::Batch;
-use keel_core::steps::{Pace, at_once};
 use keel_core::watch::{
     Counts, Coverage, Delivery, Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit,
     WatchResponse,
 };
+use keel_core::{Batch, Instant};
 use keel_host::yield_to_sockets;
 use keel_wire::messages::health::CANNOT_SERVE;
 use std::collections::BTreeMap;

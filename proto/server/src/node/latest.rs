@@ -91,7 +91,7 @@ fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
     use crate::node::hub::tests::{status, view};
-    use keel_core::mvcc::Store;
+    use keel_core::store::mvcc::Store;
     use keel_core::{Index, Term};
 
     fn at(index: u64) -> View {

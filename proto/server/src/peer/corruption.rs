@@ -13,7 +13,7 @@ use bytes::Bytes;
 use keel_core::NodeId;
 use keel_core::command::{AlarmAction, AlarmKind, Command};
 use keel_core::members::Cluster;
-use keel_core::mvcc::Hash;
+use keel_core::store::mvcc::Hash;
 use keel_wire::messages::wire::etcdserverpb as pb;
 use serde_json::Value;
 use std::iter;
@@ -278,7 +278,7 @@ pub fn is_outvoted(mine: Hash, voters: usize, theirs: &[HashResponse]) -> bool {
 mod tests {
     use super::*;
     use keel_core::command::{Delete, Keys, Put};
-    use keel_core::mvcc::{Compaction, Store};
+    use keel_core::store::mvcc::{Compaction, Store};
 
     const ME: NodeId = NodeId(1);
 

@@ -3,8 +3,8 @@
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use keel_core::NodeId;
 use keel_core::archive::ArchiveFormat;
-use keel_core::members::minor;
-use keel_core::state::TRANSFER_VERSION;
+use keel_core::storage::state::TRANSFER_VERSION;
+use keel_core::store::minor;
 use keel_wire::messages::VERSION;
 use std::sync::Arc;
 

@@ -3,9 +3,8 @@
 use super::snapshot::SnapshotAnnouncement;
 use super::stream::{Channel, StreamMessage};
 use bytes::Bytes;
-use keel_core::node::Restored;
 use keel_core::raft::Message;
-use keel_core::{Index, NodeId, Term};
+use keel_core::{Index, NodeId, Restored, Term};
 use tokio::sync::{mpsc, oneshot};
 
 /// An event from a peer or its link, for the driver.

@@ -358,7 +358,7 @@ impl FrameScan<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keel_core::entry::{Entry, Payload};
+    use keel_core::{Entry, Payload};
 
     fn append(term: u64, prev: (u64, u64), entries: &[u64], commit: u64) -> Message {
         let entry =

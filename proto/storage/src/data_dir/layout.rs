@@ -13,13 +13,12 @@ use super::change::{DirChange, make_all};
 use super::identity::{DirIdentity, DirStage, IDENTITY_FILE, IdentityError};
 use super::{LOG_DIR, MEMBER_DIR, STATE_DIR, stand_ins};
 use crate::EtcdDir;
-use keel_core::disk::File;
 use keel_core::rollback::EtcdFile;
+use keel_core::storage::disk::File;
 use keel_host::Failure;
 use keel_host::disk::DiskFailure;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 use thiserror::Error;
 
 /// A data directory, and the directory of its log if that is a separate one.

@@ -4,7 +4,7 @@
 //! while a member that catches up, a defragmentation and writes under memory pressure wait for this lane.
 
 use super::worker::Worker;
-use keel_core::disk::{DiskOp, Lane};
+use keel_core::storage::disk::{DiskOp, Lane};
 use keel_host::disk::{Completion, DiskFailure, LogFiles, LogLane};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -51,7 +51,7 @@ fn join_writes(ops: Vec<DiskOp>) -> Vec<DiskOp> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keel_core::disk::File;
+    use keel_core::storage::disk::File;
 
     #[test]
     fn only_writes_that_continue_each_other_are_joined() {

@@ -9,7 +9,7 @@ use super::fault::NamedMapping;
 use crate::mapped::too_short;
 use crate::tuning::{self, TuningCall, thread_blocks};
 use bytes::Bytes;
-use keel_core::disk::File;
+use keel_core::storage::disk::File;
 use memmap2::{Advice, MmapOptions, MmapRaw};
 use rustix::param::page_size;
 use std::cell::Cell;

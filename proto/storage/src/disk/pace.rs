@@ -6,11 +6,10 @@
 //! may always write [`BACKGROUND_SHARE`] times as much as the log, in bursts of a limited length.
 
 use crate::tuning::{Writeback, write_back};
-use keel_core::wal::GroupCommit;
-use std::fs;
-use std::io;
+use keel_core::storage::wal::GroupCommit;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+use std::{fs, io};
 
 /// Bytes of a background write that are sent to the device at once.
 pub(super) const PIECE_BYTES: usize = keel_core::limits::PIECE_BYTES as usize;

@@ -7,17 +7,16 @@
 
 use crate::data_dir::sync_dir;
 use crate::portable::private_file;
-use keel_core::disk::Lane;
+use keel_core::storage::disk::Lane;
 use keel_host::disk::{Completion, DiskFailure};
 use std::collections::BTreeMap;
-use std::fs;
 use std::io::{self, Seek};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self as queue, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 use tokio::sync::mpsc;
 
 /// The pause between two checks.

@@ -3,14 +3,13 @@
 //! Writing over blocks that hold data already needs no change of metadata and no new page in the cache,
 //! and the file need not be filled with zeros first.
 
-use keel_core::disk::SEGMENT_ZEROS;
 use keel_core::limits::SEGMENT_BYTES;
+use keel_core::storage::disk::SEGMENT_ZEROS;
 use std::collections::VecDeque;
-use std::fs;
-use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{fs, io};
 
 /// What waits at most: a checkpoint may release this much before the next segment is created.
 const WAITING_BYTES_MAX: u64 = 2 * SEGMENT_BYTES;

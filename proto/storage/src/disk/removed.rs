@@ -6,12 +6,11 @@
 
 use super::map::Readers;
 use crate::DataDir;
-use keel_core::disk::File;
+use keel_core::storage::disk::File;
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fs, io};
 
 /// Bytes that are freed in one step.
 const FREE_STEP_BYTES: u64 = 4 * 1024 * 1024;

@@ -3,8 +3,8 @@
 use super::files::Files;
 use crate::mapped::create_spill;
 use bytes::Bytes;
-use keel_core::disk_budget::{Demand, DiskBudget, SpacePriority};
-use keel_core::planner::FileOptions;
+use keel_core::storage::disk_budget::{Demand, DiskBudget, SpacePriority};
+use keel_core::storage::planner::FileOptions;
 use keel_host::storage::SpillJob;
 use keel_wire::files::Spill;
 use std::path::PathBuf;

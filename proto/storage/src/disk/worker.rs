@@ -1,9 +1,8 @@
 //! The helper thread of a lane: carries out blocking operations, one plan after the other.
 
-use keel_core::disk::{DiskOp, Lane};
+use keel_core::storage::disk::{DiskOp, Lane};
 use keel_host::disk::{Completion, DiskFailure, LogFiles, LogLane, after_a_failure};
-use std::sync::Arc;
-use std::sync::mpsc as queue;
+use std::sync::{Arc, mpsc as queue};
 use std::thread::{self, JoinHandle};
 use tokio::sync::mpsc;
 

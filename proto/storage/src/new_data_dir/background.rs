@@ -1,7 +1,7 @@
 //! Writes files on another thread, while their caller makes what comes next.
 
 use super::files::NewFiles;
-use keel_core::disk::DiskOp;
+use keel_core::storage::disk::DiskOp;
 use keel_host::disk::DiskFailure;
 use std::io;
 use std::thread::{self, JoinHandle};

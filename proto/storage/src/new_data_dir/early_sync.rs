@@ -1,10 +1,9 @@
 //! Syncs files that are complete while others are written, so that the disk is busy from the beginning.
 
 use crate::background_sync::BackgroundSync;
-use keel_core::disk::File;
+use keel_core::storage::disk::File;
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
+use std::{fs, io};
 
 /// Syncs one file at a time. So little waits for the disk at any moment, however large the state is.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use super::early_sync::EarlySync;
 use crate::data_dir::{DataDir, sync_dir};
 use crate::portable::private_file;
 use bytes::Bytes;
-use keel_core::disk::{DiskOp, File};
+use keel_core::storage::disk::{DiskOp, File};
 use keel_host::disk::DiskFailure;
 use std::collections::BTreeMap;
 use std::fs;

@@ -3,8 +3,8 @@
 use super::{NewDataDir, planner};
 use crate::mapped::map_part;
 use bytes::Bytes;
-use keel_core::mvcc::Chunk;
-use keel_core::planner::{FileOptions, Placed};
+use keel_core::storage::planner::{FileOptions, Placed};
+use keel_core::store::mvcc::Chunk;
 use keel_host::disk::DiskFailure;
 use keel_wire::files::Spill;
 use std::io;

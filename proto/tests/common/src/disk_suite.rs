@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use keel_core::Plan;
-use keel_core::disk::{DiskOp, File, Lane};
+use keel_core::storage::disk::{DiskOp, File, Lane};
 use keel_host::disk::Disk;
 use std::fmt::Display;
 use std::path::Path;

@@ -39,7 +39,7 @@ use caps::MeasuredCap;
 use held_back::HeldBackClients;
 use holders::OpenConnections;
 use keel_core::Instant;
-use keel_core::mvcc::KvView;
+use keel_core::store::mvcc::KvView;
 use keel_host::{Host, Stop};
 use leases::LeaseExpiries;
 use listings::ListingTurns;

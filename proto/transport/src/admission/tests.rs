@@ -3,10 +3,10 @@
 use super::{Account, Admission, Stage, StallTimer};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use keel_core::basics::Rng;
+use keel_core::basics::steps::Steps;
 use keel_core::command::{Op, Put, Range, SortOrder, Txn};
-use keel_core::mvcc::{KvView, Store, ViewMark};
-use keel_core::rng::Rng;
-use keel_core::steps::Steps;
+use keel_core::store::mvcc::{KvView, Store, ViewMark};
 use keel_core::{Instant, Keys};
 use keel_host::fixed::now;
 use keel_host::{Time, yield_now};

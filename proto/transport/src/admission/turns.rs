@@ -7,8 +7,8 @@
 
 use super::waiters::Waiters;
 use super::{Account, Grant, Outcome, Resource, Stage};
-use keel_core::mvcc::{KvView, ViewMark};
-use keel_core::steps::Steps;
+use keel_core::basics::steps::Steps;
+use keel_core::store::mvcc::{KvView, ViewMark};
 use keel_host::{Host, yield_now, yield_to_sockets};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -190,7 +190,7 @@ impl Account {
 mod tests {
     use super::*;
     use crate::admission::Admission;
-    use keel_core::rng::Rng;
+    use keel_core::basics::Rng;
     use keel_host::fixed::now;
     use std::cell::Cell;
 

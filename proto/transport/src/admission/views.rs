@@ -7,7 +7,7 @@
 //! A view also keeps removed files on the disk, so all of them give way when writes need that room.
 
 use super::lock;
-use keel_core::mvcc::KvView;
+use keel_core::store::mvcc::KvView;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, Weak};
 use tonic::Status;
@@ -125,7 +125,7 @@ impl KeptView {
 mod tests {
     use super::*;
     use keel_core::command::Put;
-    use keel_core::mvcc::Store;
+    use keel_core::store::mvcc::Store;
 
     fn put(store: &mut Store) -> KvView {
         store.put(&Put { key: "k".into(), ..Put::default() }, &|_| true).expect("it is stored");

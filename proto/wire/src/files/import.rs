@@ -5,18 +5,17 @@
 //! start as usual, the others stay the log's tail.
 
 use crate::files::bbolt::Backend;
-use crate::files::restore::reconcile_members;
-use crate::files::restore::restore_database;
+use crate::files::restore::{reconcile_members, restore_database};
 use crate::files::wal::{Wal, WalStream, applied_config};
 use crate::files::{FileError, Spill, SpilledReplay};
 use crate::messages::convert::decode_entry;
 use futures_lite::future::yield_now;
-use keel_core::disk_budget::Demand;
 use keel_core::members::Cluster;
-use keel_core::node::{EntryReplay, Restored};
-use keel_core::planner::FileOptions;
+use keel_core::node::EntryReplay;
 use keel_core::raft::Configuration;
-use keel_core::{Boot, Config, Entry, HardState, Index, NodeId, RawEntry, Write};
+use keel_core::storage::disk_budget::Demand;
+use keel_core::storage::planner::FileOptions;
+use keel_core::{Boot, Config, Entry, HardState, Index, NodeId, RawEntry, Restored, Write};
 
 /// The memory that committed entries after the database may take. More of them are applied during the import.
 const TAIL_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -212,9 +211,8 @@ mod tests {
     use crate::messages::convert::change;
     use crate::messages::members::promotion;
     use bytes::Bytes;
-    use keel_core::entry::EntryKind;
     use keel_core::raft::ChangeStep;
-    use keel_core::{Term, Ticket};
+    use keel_core::{EntryKind, Term, Ticket};
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
 

@@ -3,11 +3,9 @@
 use super::bbolt::{Backend, strip};
 use super::{FileError, Spill};
 use futures_lite::future::yield_now;
-use keel_core::Revision;
 use keel_core::members::Cluster;
-use keel_core::mvcc::{Import, Store};
-use keel_core::node::Restored;
-use keel_core::state::Checkpoint;
+use keel_core::store::mvcc::{Import, Store};
+use keel_core::{Checkpoint, Restored, Revision};
 use std::io;
 
 /// How much is done at a time.

@@ -9,8 +9,7 @@ use super::wal::{WalTail, snap_file};
 use bytes::Bytes;
 use keel_core::members::Cluster;
 use keel_core::rollback::{EtcdFile, EtcdRecord};
-use keel_core::state::Checkpoint;
-use keel_core::{HardState, Index, NodeId, Term};
+use keel_core::{Checkpoint, HardState, Index, NodeId, Term};
 use std::sync::Arc;
 
 /// The mark. An etcd that commits ten times a second, and is never defragmented, passes this number after five years.

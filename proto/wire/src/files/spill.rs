@@ -1,8 +1,8 @@
 //! Temporary storage for a state that is being received: read once, then dropped.
 
 use bytes::{Bytes, BytesMut};
-use keel_core::mvcc::Chunk;
 use keel_core::node::EntryReplay;
+use keel_core::store::mvcc::Chunk;
 use std::io;
 
 /// The size of the chunks of a replay that are spilled together.

@@ -4,8 +4,7 @@
 use crate::messages::convert::v2::written_path;
 use crate::messages::pb::{raftpb, snappb};
 use bytes::Bytes;
-use keel_core::RawEntry;
-use keel_core::entry::EntryKind;
+use keel_core::{EntryKind, RawEntry};
 use prost::Message;
 use serde::Deserialize;
 use serde::de::IgnoredAny;

@@ -4,9 +4,8 @@ use crate::messages::DecodeError;
 use crate::messages::convert::decode_entry;
 use crate::messages::pb::raftpb;
 use bytes::Bytes;
-use keel_core::entry::{Entry, EntryKind, Payload, RawEntry};
 use keel_core::raft::{Body, Configuration, Hint, Message};
-use keel_core::{Index, NodeId, Term};
+use keel_core::{Entry, EntryKind, Index, NodeId, Payload, RawEntry, Term};
 use raftpb::MessageType as Kind;
 
 /// The context of a vote request from a candidate that its leader told to campaign.

@@ -1,7 +1,7 @@
 //! The one table from errors to etcd's gRPC codes and texts. Clients match the text.
 
 use keel_core::Refusal;
-use keel_core::auth::Denial;
+use keel_core::store::auth::Denial;
 use tonic::{Code, Status};
 
 /// An invalid request, refused when it is parsed.

@@ -4,10 +4,9 @@
 //! The seed is fixed, so that a failure can be reproduced; raise `cases` for a longer run.
 
 use bytes::Bytes;
-use keel_core::auth::{Identity, Request};
 use keel_core::command::{Command, Keys, Range};
-use keel_core::entry::{EntryKind, RawEntry};
-use keel_core::{Index, NodeId, Payload, Proposal, Term, Ticket};
+use keel_core::store::auth::{Identity, Request};
+use keel_core::{EntryKind, Index, NodeId, Payload, Proposal, RawEntry, Term, Ticket};
 use keel_wire::messages::convert::{auth, decode_entry, propose, request};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::txn::TXN_LEVELS_MAX;

@@ -4,18 +4,19 @@
 //! The seed is fixed, so that a failure can be reproduced; raise `cases` for a longer run.
 
 use bytes::Bytes;
-use keel_core::auth::{Access, Auth, Identity, Permission, Use, User};
 use keel_core::command::{AlarmKind, Put};
-use keel_core::entry::{EntryKind, RawEntry};
 use keel_core::members::{Cluster, Member};
-use keel_core::mvcc::{Chunk, Compaction, Store};
-use keel_core::node::Restored;
-use keel_core::raft::{Body, ChangeStep, Configuration, Hint, Message};
-use keel_core::recording::{
+use keel_core::node::recording::{
     Code, FrameWriter, Reader, RecordingHeader, RecordingKind, Writer, read,
 };
-use keel_core::state::LeaseRecord;
-use keel_core::{Entry, Index, Input, LeaseId, Mark, NodeId, Order, Payload, Term, Ticket};
+use keel_core::raft::{Body, ChangeStep, Configuration, Hint, Message};
+use keel_core::store::auth::{Access, Auth, Identity, Permission, Use, User};
+use keel_core::store::lease::LeaseRecord;
+use keel_core::store::mvcc::{Chunk, Compaction, Store};
+use keel_core::{
+    Entry, EntryKind, Index, Input, LeaseId, Mark, NodeId, Order, Payload, RawEntry, Restored,
+    Term, Ticket,
+};
 use keel_wire::messages::convert::{change, decode_entry};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use proptest::prelude::*;

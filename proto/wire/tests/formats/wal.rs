@@ -2,9 +2,8 @@
 //! distinguished from a write that a crash cut short.
 
 use bytes::Bytes;
-use keel_core::entry::EntryKind;
 use keel_core::raft::Configuration;
-use keel_core::{HardState, Index, NodeId, RawEntry, Term};
+use keel_core::{EntryKind, HardState, Index, NodeId, RawEntry, Term};
 use keel_wire::files::wal::{Snapshot, Wal, WalRecord, WalWriter, name, parse_name};
 use std::collections::BTreeMap;
 

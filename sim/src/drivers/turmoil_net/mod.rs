@@ -9,14 +9,13 @@ mod access;
 
 use crate::clients::black_box::{BlackBoxLoad, FinalStore, LoadAccess, POLL_INTERVAL};
 use crate::clients::grpc::Testbed;
-use crate::language::Platform;
-use crate::language::{Action, Knobs, Scenario, Target};
+use crate::language::{Action, Knobs, Platform, Scenario, Target};
 use crate::machine::faults::{Faults, ResolvedAction};
 use crate::machine::member::{self, name};
 use crate::run::{Coverage, Report, Timeline, Trace, Violation};
 use access::TurmoilAccess;
 use keel_core::Instant;
-use keel_core::planner::FileOptions;
+use keel_core::storage::planner::FileOptions;
 use keel_host::BoxedTask;
 use keel_server::config::MemberConfig;
 use keel_turmoil::Cluster;

@@ -4,8 +4,8 @@ use super::Walk;
 use crate::clients::any_request;
 use crate::run::Violation;
 use keel_core::NodeId;
-use keel_core::auth::ROOT;
 use keel_core::command::AlarmKind;
+use keel_core::store::auth::ROOT;
 use keel_wire::messages::wire::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 

@@ -18,10 +18,10 @@ use keel_core::archive::{
     ArchiveEvent, ArchiveFormat, ArchiveNote, ArchiveOptions, ArchivePlanner, ArchiveTask,
     CheckpointFolder, EntryGap, Heartbeat, SnapshotInfo, TaskResult, Timeline,
 };
-use keel_core::command::{Refusal, Reply};
-use keel_core::disk::File;
-use keel_core::wal::{LogSource, Unreadable};
-use keel_core::{Index, Input, Instant, NodeId, Order, Ticket};
+use keel_core::command::Refusal;
+use keel_core::storage::disk::File;
+use keel_core::storage::wal::{LogSource, Unreadable};
+use keel_core::{Index, Input, Instant, NodeId, Order, Reply, Ticket};
 use keel_storage::compression::compress;
 use keel_wire::files::bbolt::{Contents, export};
 use std::collections::{BTreeMap, BTreeSet};

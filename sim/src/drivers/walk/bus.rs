@@ -11,12 +11,9 @@ use crate::judge::ways;
 use crate::language::{CoveragePoint, Knobs};
 use crate::machine::faults::{LinkFaults, SOUND_BANDWIDTH};
 use crate::machine::random::Random;
-use crate::run::Delivery;
-use crate::run::Violation;
-use keel_core::node::Restored;
+use crate::run::{Delivery, Violation};
 use keel_core::raft::{Body, Message};
-use keel_core::state::Checkpoint;
-use keel_core::{Instant, Term};
+use keel_core::{Checkpoint, Instant, Restored, Term};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -11,13 +11,13 @@ use crate::machine::device::{Device, Fault};
 use crate::machine::member::{CLUSTER, file_options, memory_at, parse_entry};
 use crate::machine::random::Random;
 use crate::run::Violation;
-use keel_core::disk::{Damage, DiskOp, File, Lane};
-use keel_core::disk_budget::FreeSpace;
 use keel_core::limits::PAGE;
 use keel_core::mutant::{Mutation, is_active};
-use keel_core::mvcc::Chunk;
-use keel_core::planner::{FileOptions, Placed, Recovered, Recovery, RollbackClaim};
-use keel_core::wal::held;
+use keel_core::storage::disk::{Damage, DiskOp, File, Lane};
+use keel_core::storage::disk_budget::FreeSpace;
+use keel_core::storage::planner::{FileOptions, Placed, Recovered, Recovery, RollbackClaim};
+use keel_core::storage::wal::held;
+use keel_core::store::mvcc::Chunk;
 use keel_core::{Input, Instant, NodeId, Planner, SpillBatch};
 use std::time::Duration;
 
@@ -302,8 +302,9 @@ fn review_space(
         life.planner.assert_invariants(&members[at].device.list());
     }
     let free = FreeSpace::shared(members[at].device.free_bytes());
-    let mut inputs =
+    let events =
         life.planner.review_space(clock, free, &life.node.view(), RollbackClaim::default());
+    let mut inputs = Vec::from_iter(events.into_iter().map(Input::from));
     life.planner_has_input = true;
     if inputs.iter().any(|input| matches!(input, Input::DiskFull)) {
         env.count_reached(CoveragePoint::DiskFull);

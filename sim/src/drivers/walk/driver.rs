@@ -12,8 +12,8 @@ use super::{Walk, WalkEvent, member_id, member_index, member_name};
 use crate::judge::availability::effects::Cue;
 use crate::language::CoveragePoint;
 use crate::run::Violation;
-use keel_core::auth::Token;
 use keel_core::raft::Message;
+use keel_core::store::auth::Token;
 use keel_core::watch::HubInput;
 use keel_core::{Input, Instant, Note, Output, SpillBatch};
 

@@ -4,8 +4,8 @@ use super::member_id;
 use crate::judge::invariants::steps::TurnWork;
 use crate::language::Knobs;
 use crate::machine::member::WATCH_PROGRESS;
+use keel_core::basics::steps::Pace;
 use keel_core::limits::{STEP_WORK_MAX, WATCH_STEP_MAX};
-use keel_core::steps::Pace;
 use keel_core::watch::{
     Delivery, Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit,
 };

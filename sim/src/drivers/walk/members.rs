@@ -5,12 +5,11 @@ use super::member::Member;
 use super::users::client_user;
 use super::{member_index, member_name};
 use crate::language::{Knobs, Target};
-use crate::machine::membership::MembershipState;
-use crate::machine::membership::Redundancy;
+use crate::machine::membership::{MembershipState, Redundancy};
 use crate::run::Violation;
-use keel_core::auth::Identity;
 use keel_core::members::Cluster;
-use keel_core::mvcc::KvView;
+use keel_core::store::auth::Identity;
+use keel_core::store::mvcc::KvView;
 use keel_core::{Index, NodeId, Status};
 use std::ops::{Deref, DerefMut};
 

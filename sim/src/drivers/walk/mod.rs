@@ -55,7 +55,7 @@ use client::Clients;
 use disk::Disks;
 use environment::Environment;
 use keel_core::Instant;
-use keel_core::disk::Lane;
+use keel_core::storage::disk::Lane;
 use keel_core::watch::StreamId;
 use members::Members;
 use oracle::Oracle;

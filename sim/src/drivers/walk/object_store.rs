@@ -10,9 +10,8 @@ use keel_core::archive::{
     ArchiveTask, CheckpointFolder, CheckpointObject, RunMark, RunName, TaskResult, Timeline,
     encode_run,
 };
-use keel_core::entry::{EntryKind, RawEntry};
-use keel_core::wal::LoggedEntry;
-use keel_core::{Index, NodeId, Term};
+use keel_core::storage::wal::LoggedEntry;
+use keel_core::{EntryKind, Index, NodeId, RawEntry, Term};
 use keel_storage::compression::{decompress, decompress_run};
 use std::collections::{BTreeMap, BTreeSet};
 

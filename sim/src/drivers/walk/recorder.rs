@@ -3,8 +3,8 @@
 
 use crate::judge::invariants::steps::TurnWork;
 use crate::machine::member::parse_entry;
+use keel_core::node::recording::{Reader, RecordedEvent, RecordingWriter, Replay, Writer};
 use keel_core::node::{Boot, Config};
-use keel_core::recording::{Reader, RecordedEvent, RecordingWriter, Replay, Writer};
 use keel_core::{Input, Instant, Node, Output, Resources};
 use std::cell::RefCell;
 use std::ops::Deref;

@@ -11,15 +11,15 @@ use crate::machine::membership::MembershipChange;
 use crate::run::Violation;
 use crate::run::history::{Call, Outcome};
 use bytes::Bytes;
-use keel_core::NodeId;
-use keel_core::auth::Identity;
-use keel_core::command::{Command, OpReply, Refusal, Reply};
-use keel_core::entry::EntryKind;
+use keel_core::command::{Command, OpReply, Refusal, cost};
 use keel_core::limits::REQUEST_BYTES_MAX;
-use keel_core::mvcc::{self, record};
-use keel_core::node::cost;
+use keel_core::store::auth::Identity;
+use keel_core::store::mvcc::{self, record};
 use keel_core::watch::{HubInput, StreamId};
-use keel_core::{Index, Input, Instant, Order, Payload, Proposal, RawEntry, Term, Ticket};
+use keel_core::{
+    EntryKind, Index, Input, Instant, NodeId, Order, Payload, Proposal, RawEntry, Reply, Term,
+    Ticket,
+};
 use keel_wire::messages::convert::{decode_entry, propose};
 use keel_wire::messages::refusal::status;
 use keel_wire::messages::wire::etcdserverpb as pb;

@@ -5,7 +5,7 @@ use super::environment::Environment;
 use crate::judge::availability::effects::{Effect, NO_LEADER};
 use crate::language::Rights;
 use crate::run::Violation;
-use keel_core::auth::{Identity, ROOT};
+use keel_core::store::auth::{Identity, ROOT};
 use keel_core::{Keys, Refusal, Reply, View};
 use keel_wire::messages::pb::authpb;
 use keel_wire::messages::wire::etcdserverpb as pb;

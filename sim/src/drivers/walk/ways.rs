@@ -8,8 +8,7 @@ use crate::judge::ways::{self, Sample, Way};
 use crate::language::CoveragePoint;
 use crate::machine::random::Random;
 use crate::run::Violation;
-use keel_core::Instant;
-use keel_core::state::Checkpoint;
+use keel_core::{Checkpoint, Instant};
 use std::sync::Arc;
 
 /// The pairs of states in a run.

@@ -18,7 +18,7 @@ use crate::run::history::{Call, History, Outcome};
 use crate::run::{Coverage, Timeline, Trace, Violation};
 use keel_core::command::AlarmKind;
 use keel_core::members::Cluster;
-use keel_core::startup::Transition;
+use keel_core::membership::startup::Transition;
 use keel_core::{Batch, Instant, NodeId, View};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;

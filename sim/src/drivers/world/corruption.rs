@@ -6,7 +6,7 @@ use super::machine::Machine;
 use crate::judge::availability::effects::Cue;
 use crate::run::Violation;
 use keel_core::Instant;
-use keel_core::disk::File;
+use keel_core::storage::disk::File;
 use std::ops::Range;
 use std::time::Duration;
 

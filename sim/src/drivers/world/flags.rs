@@ -6,7 +6,7 @@ use crate::language::Knobs;
 use crate::machine::member::{self, CLUSTER, id, name, url};
 use crate::machine::random::Random;
 use keel_core::members::{Cluster, Member};
-use keel_core::planner::FileOptions;
+use keel_core::storage::planner::FileOptions;
 use keel_host::Failure;
 use keel_server::Config;
 use keel_server::config::{

@@ -5,7 +5,7 @@ use super::machine::Machine;
 use crate::clients::client_model::QUIET_SUCCESSES;
 use crate::language::CoveragePoint;
 use crate::run::Violation;
-use keel_core::mvcc::KvView;
+use keel_core::store::mvcc::KvView;
 use keel_core::{Index, NodeId};
 use std::collections::BTreeSet;
 use std::rc::Rc;

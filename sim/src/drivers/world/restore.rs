@@ -8,10 +8,9 @@ use crate::machine::executor::block_on;
 use crate::machine::initial_state::InitialState;
 use crate::machine::member::CLUSTER;
 use crate::run::Violation;
-use keel_core::disk::Lane;
-use keel_core::planner::FileOptions;
-use keel_core::state::Checkpoint;
-use keel_core::{Mark, Planner, Write};
+use keel_core::storage::disk::Lane;
+use keel_core::storage::planner::FileOptions;
+use keel_core::{Checkpoint, Mark, Planner, Write};
 use keel_wire::files::MemorySpill;
 use std::sync::Arc;
 
@@ -51,11 +50,10 @@ impl Machine {
 mod tests {
     use crate::Scenario;
     use crate::drivers::world::run_twice;
-    use keel_core::LeaseId;
     use keel_core::command::Put;
-    use keel_core::mvcc::Store;
-    use keel_core::node::Restored;
-    use keel_core::state::LeaseRecord;
+    use keel_core::store::lease::LeaseRecord;
+    use keel_core::store::mvcc::Store;
+    use keel_core::{LeaseId, Restored};
     use keel_wire::files::bbolt::{Contents, export};
     use keel_wire::messages::pb::etcdserverpb::{RangeRequest, kv_client::KvClient};
     use std::time::Duration;

@@ -17,9 +17,9 @@ use super::Violation;
 use crate::language::CoveragePoint;
 use crate::machine::member::name;
 use bytes::Bytes;
-use keel_core::autopilot::REVISION_BUMP;
 use keel_core::members::Member;
-use keel_core::mvcc::record;
+use keel_core::membership::autopilot::REVISION_BUMP;
+use keel_core::store::mvcc::record;
 use keel_core::{Index, Instant, NodeId, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -606,9 +606,9 @@ impl Volume {
 mod tests {
     use super::*;
     use crate::machine::member::url;
-    use keel_core::autopilot::empty_state;
+    use keel_core::Checkpoint;
     use keel_core::members::Cluster;
-    use keel_core::state::Checkpoint;
+    use keel_core::membership::autopilot::empty_state;
     use std::sync::Arc;
 
     const SECOND: Duration = Duration::from_secs(1);

@@ -4,10 +4,10 @@
 
 use super::Violation;
 use crate::run::history::is_unmodelled;
-use keel_core::auth::Auth;
 use keel_core::command::{AlarmKind, Keys, Record};
 use keel_core::members::Cluster;
-use keel_core::mvcc::record;
+use keel_core::store::auth::Auth;
+use keel_core::store::mvcc::record;
 use keel_core::{Batch, Event, Index, Instant, LeaseId, NodeId, Revision, Term};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -317,8 +317,9 @@ fn is_hashed(index: Index) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keel_core::mvcc::Store;
-    use keel_core::{View, command::Put};
+    use keel_core::View;
+    use keel_core::command::Put;
+    use keel_core::store::mvcc::Store;
 
     fn batch(value: &'static str, term: u64) -> Batch {
         let mut store = Store::new();

@@ -7,8 +7,9 @@ use super::autopilot::{Write, majority};
 use crate::machine::device::Device;
 use crate::machine::member::name;
 use bytes::Bytes;
-use keel_core::mvcc::KvView;
-use keel_core::node::{EntryReplay, Restored};
+use keel_core::Restored;
+use keel_core::node::EntryReplay;
+use keel_core::store::mvcc::KvView;
 
 /// The protobuf tag of a put's key.
 const KEY_TAG: u8 = 0x0a;

@@ -3,9 +3,8 @@
 //! And no term has two leaders (Raft §5.2).
 
 use super::Violation;
-use keel_core::entry::{HardState, Write};
 use keel_core::raft::{Body, Message};
-use keel_core::{Index, NodeId, Term};
+use keel_core::{HardState, Index, NodeId, Term, Write};
 use std::collections::BTreeMap;
 
 /// What one member has reported to its peers.

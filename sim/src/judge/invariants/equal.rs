@@ -3,7 +3,7 @@
 
 use super::Violation;
 use super::committed::CommittedHistory;
-use keel_core::mvcc::{KvView, record};
+use keel_core::store::mvcc::{KvView, record};
 use std::collections::BTreeMap;
 
 /// Compares the members' stores, given by name, with the committed history and with each other.
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
     use keel_core::Instant;
     use keel_core::command::Put;
-    use keel_core::mvcc::Store;
+    use keel_core::store::mvcc::Store;
 
     fn store(puts: &[(&'static str, &'static str)]) -> KvView {
         let mut store = Store::new();

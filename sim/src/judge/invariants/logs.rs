@@ -3,8 +3,7 @@
 
 use super::Violation;
 use crate::run::Trace;
-use keel_core::entry::Write;
-use keel_core::{Index, Term};
+use keel_core::{Index, Term, Write};
 use std::collections::BTreeMap;
 
 /// A digest of every entry that any member has written.

@@ -2,8 +2,7 @@
 //! proposes again after a leader change must know that the first attempt cannot be committed.
 
 use super::Violation;
-use keel_core::entry::Write;
-use keel_core::{Index, Payload, Term, Ticket};
+use keel_core::{Index, Payload, Term, Ticket, Write};
 use std::collections::BTreeMap;
 
 /// All proposals, and the index at which each was applied.

@@ -1,7 +1,7 @@
 //! A watch gets events only while its user may read its keys.
 
 use super::Violation;
-use keel_core::auth::Identity;
+use keel_core::store::auth::Identity;
 use keel_core::{Keys, View};
 
 /// Checks that a member with this state may send events of these keys to a user, or to a client
@@ -20,8 +20,8 @@ pub fn check(user: Option<&str>, keys: &Keys, view: &View) -> Result<(), Violati
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keel_core::auth::{Auth, ROOT, User};
-    use keel_core::mvcc::Store;
+    use keel_core::store::auth::{Auth, ROOT, User};
+    use keel_core::store::mvcc::Store;
     use std::sync::Arc;
 
     #[test]

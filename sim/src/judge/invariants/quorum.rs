@@ -6,9 +6,8 @@
 //! another member has applied it already.
 
 use super::Violation;
-use keel_core::entry::Write;
 use keel_core::members::Cluster;
-use keel_core::{Entry, Index, Mark, NodeId, Term};
+use keel_core::{Entry, Index, Mark, NodeId, Term, Write};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The index from which a write truncates the log, and the entries that it appends.

@@ -5,12 +5,10 @@
 use super::Violation;
 use crate::machine::member::CLUSTER;
 use keel_core::command::{Range, Txn};
-use keel_core::entry::Write;
 use keel_core::members::Cluster;
-use keel_core::mvcc::{KvView, Store};
-use keel_core::node::{EntryReplay, Restored};
-use keel_core::state::Checkpoint;
-use keel_core::{Batch, Entry, Index, Term, View};
+use keel_core::node::EntryReplay;
+use keel_core::store::mvcc::{KvView, Store};
+use keel_core::{Batch, Checkpoint, Entry, Index, Restored, Term, View, Write};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

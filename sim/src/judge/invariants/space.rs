@@ -3,7 +3,7 @@
 
 use super::Violation;
 use keel_core::Index;
-use keel_core::mvcc::Store;
+use keel_core::store::mvcc::Store;
 
 /// What one process may raise the alarm for.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@
 
 use super::Violation;
 use keel_core::command::Record;
-use keel_core::mvcc::record;
+use keel_core::store::mvcc::record;
 use std::collections::BTreeMap;
 
 /// Recomputes both. `records` are those of all changes in order, from
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
     use keel_core::Event;
     use keel_core::command::{Delete, Keys, Put};
-    use keel_core::mvcc::Store;
+    use keel_core::store::mvcc::Store;
 
     /// A key is put twice, deleted, and put again.
     fn events() -> Vec<Event> {

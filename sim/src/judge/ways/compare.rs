@@ -1,8 +1,9 @@
 //! Compares two states, part by part.
 
+use keel_core::Checkpoint;
 use keel_core::command::{Keys, Range};
-use keel_core::mvcc::{KvView, Store};
-use keel_core::state::{Checkpoint, LeaseRecord};
+use keel_core::store::lease::LeaseRecord;
+use keel_core::store::mvcc::{KvView, Store};
 use std::fmt::Debug;
 
 /// The shortest time to live with the default election timeout, in seconds. As in etcd, a member

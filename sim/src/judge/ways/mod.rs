@@ -17,10 +17,9 @@ use crate::run::Violation;
 use compare::same_except_keys;
 pub use compare::same_state;
 use keel_core::archive::without_token;
-use keel_core::mvcc::Store;
-use keel_core::node::{EntryReplay, Restored, still};
-use keel_core::state::Checkpoint;
-use keel_core::{Boot, Entry, NodeId, RawEntry};
+use keel_core::node::{EntryReplay, still};
+use keel_core::store::mvcc::Store;
+use keel_core::{Boot, Checkpoint, Entry, NodeId, RawEntry, Restored};
 pub use routes::as_snapshot;
 use std::sync::Arc;
 

@@ -6,14 +6,16 @@ use crate::machine::device::Device;
 use bytes::{Bytes, BytesMut};
 use hyper::body::Body as _;
 use keel_core::archive::{decode_run, encode_run};
-use keel_core::disk::{File, Lane};
 use keel_core::members::{Cluster, Member};
-use keel_core::node::{Named, Restored, reborn, repaired};
-use keel_core::planner::{FileOptions, Recovery, Salvaged, salvage};
+use keel_core::node::{Named, reborn, repaired};
 use keel_core::raft::{Body, Configuration, Message};
-use keel_core::state::Checkpoint;
-use keel_core::wal::LoggedEntry;
-use keel_core::{Boot, Entry, HardState, Index, Mark, NodeId, Planner, RawEntry, Term, Write};
+use keel_core::storage::disk::{File, Lane};
+use keel_core::storage::planner::{FileOptions, Recovery, Salvaged, salvage};
+use keel_core::storage::wal::LoggedEntry;
+use keel_core::{
+    Boot, Checkpoint, Entry, HardState, Index, Mark, NodeId, Planner, RawEntry, Restored, Term,
+    Write,
+};
 use keel_server::peer::headers::PeerIdentity;
 use keel_server::peer::snapshot::{SnapshotAnnouncement, SnapshotBody, SnapshotHead, restored};
 use keel_wire::files::bbolt::{Contents, Trailer, export};

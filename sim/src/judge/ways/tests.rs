@@ -3,11 +3,10 @@
 use super::*;
 use crate::machine::random::Random;
 use keel_core::command::AlarmKind;
-use keel_core::entry::EntryKind;
 use keel_core::members::{Cluster, Member};
 use keel_core::raft::ChangeStep;
-use keel_core::state::LeaseRecord;
-use keel_core::{Index, LeaseId, Term, Ticket};
+use keel_core::store::lease::LeaseRecord;
+use keel_core::{EntryKind, Index, LeaseId, Term, Ticket};
 use keel_wire::messages::convert::{bootstrap, change, decode_entry};
 use keel_wire::messages::members::member_json;
 use keel_wire::messages::pb::{etcdserverpb as pb, membershippb};

@@ -1,7 +1,7 @@
 //! Mapped files, which keep their space after their removal for as long as anybody reads them.
 
 use bytes::Bytes;
-use keel_core::disk::File;
+use keel_core::storage::disk::File;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 

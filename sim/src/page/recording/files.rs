@@ -3,7 +3,7 @@
 use crate::machine::member::parse_entry;
 use jiff::Timestamp;
 use keel_core::Instant;
-use keel_core::recording::{RecordingHeader, RecordingKind, RecordingStream, read};
+use keel_core::node::recording::{RecordingHeader, RecordingKind, RecordingStream, read};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read;

@@ -3,7 +3,7 @@
 use super::files::Recording;
 use super::report::needed_version;
 use crate::machine::member::parse_entry;
-use keel_core::recording::{
+use keel_core::node::recording::{
     CODE_VERSION, Diverged, Reader, RecordedEvent, RecordingHeader, Replay,
 };
 use keel_core::{Index, Instant, Output};

@@ -1,8 +1,8 @@
 //! Text output of a replay: its result, the node's state, and the events on the way.
 
 use super::replay::{ReplayEnd, ReplayObserver, ReplayedMember};
-use keel_core::mvcc::record;
-use keel_core::recording::{CODE_VERSION, RecordedEvent, RecordingHeader, Replay};
+use keel_core::node::recording::{CODE_VERSION, RecordedEvent, RecordingHeader, Replay};
+use keel_core::store::mvcc::record;
 use keel_core::{Instant, Output};
 use keel_host::format_timestamp;
 use std::fmt::{Debug, Write as _};
@@ -182,7 +182,7 @@ fn hide_token(line: &mut String) {
 
 #[cfg(test)]
 mod tests {
-    use keel_core::auth::{AuthReply, Request};
+    use keel_core::store::auth::{AuthReply, Request};
 
     #[test]
     fn a_trace_shows_no_token() {

@@ -6,7 +6,7 @@ use super::pieces::put;
 use super::samples::operations;
 use crate::machine::member::{CLUSTER, id};
 use keel_core::node::still;
-use keel_core::state::codec::{
+use keel_core::storage::state::codec::{
     decode_alarms, decode_cluster, decode_config, decode_leases, encode_alarms, encode_cluster,
     encode_config, encode_leases,
 };

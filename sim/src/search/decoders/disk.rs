@@ -9,12 +9,10 @@ use super::state::observable_state;
 use crate::machine::device::Device;
 use crate::machine::member::{CLUSTER, id};
 use bytes::Bytes;
-use keel_core::disk::{Damage, DiskOp, File, Lane};
-use keel_core::entry::Write;
 use keel_core::node::still;
-use keel_core::planner::{FileOptions, Recovered, Recovery};
-use keel_core::state::Checkpoint;
-use keel_core::{Boot, Mark, NodeId, Planner};
+use keel_core::storage::disk::{Damage, DiskOp, File, Lane};
+use keel_core::storage::planner::{FileOptions, Recovered, Recovery};
+use keel_core::{Boot, Checkpoint, Mark, NodeId, Planner, Write};
 use keel_wire::messages::convert::decode_entry;
 use std::sync::Arc;
 

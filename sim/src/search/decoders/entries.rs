@@ -6,10 +6,9 @@ use super::samples::operations;
 use super::state::{assert_transferable, boot};
 use crate::machine::member::{CLUSTER, id};
 use bytes::Bytes;
-use keel_core::entry::{EntryKind, RawEntry};
 use keel_core::node::still;
 use keel_core::raft::ChangeStep;
-use keel_core::{Boot, Index, NodeId, Term, Ticket};
+use keel_core::{Boot, EntryKind, Index, NodeId, RawEntry, Term, Ticket};
 use keel_wire::messages::convert::{change, decode_entry};
 
 pub(super) const ENTRIES: Decoder = Decoder {

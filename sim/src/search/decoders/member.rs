@@ -9,7 +9,7 @@ use crate::machine::executor::block_on;
 use crate::machine::member::{CLUSTER, INLINE_PASSWORD_THREADS, config, id, url};
 use http::{HeaderMap, Method, Request, Response, Uri};
 use hyper::body::{Body as HttpBody, Frame};
-use keel_core::auth::Tokens;
+use keel_core::store::auth::Tokens;
 use keel_core::{Input, Instant, Node, Order, Output, Reply, Resources, watch};
 use keel_host::Logger;
 use keel_server::api::{Access, MemberInfo};

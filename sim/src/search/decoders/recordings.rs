@@ -9,12 +9,13 @@ use crate::language::Knobs;
 use crate::machine::executor::block_on;
 use crate::machine::member::{CLUSTER, config, id, parse_entry};
 use bytes::Bytes;
-use keel_core::entry::{EntryKind, RawEntry};
-use keel_core::recording::{
+use keel_core::node::recording::{
     Code, FrameWriter, Reader, RecordedEvent, RecordingHeader, RecordingKind, RecordingWriter,
     Replay, Writer, read,
 };
-use keel_core::{Index, Input, Instant, Node, Output, Payload, Resources, Term, Ticket};
+use keel_core::{
+    EntryKind, Index, Input, Instant, Node, Output, Payload, RawEntry, Resources, Term, Ticket,
+};
 use keel_wire::files::MemorySpill;
 use keel_wire::files::restore::restore_database;
 

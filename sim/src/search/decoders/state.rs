@@ -2,10 +2,9 @@
 
 use crate::machine::executor::block_on;
 use crate::machine::member::{CLUSTER, id, name, url};
-use keel_core::Boot;
 use keel_core::command::{Keys, Range};
 use keel_core::members::{Cluster, Member};
-use keel_core::state::Checkpoint;
+use keel_core::{Boot, Checkpoint};
 use keel_wire::files::MemorySpill;
 use keel_wire::files::bbolt::{Contents, export};
 use keel_wire::files::restore::restore_database;

@@ -8,7 +8,7 @@ use crate::fields::{FieldLines, plain};
 use crate::global::Global;
 use crate::output::OutputFormat;
 use clap::{Args, Subcommand};
-use keel_core::autopilot::QuarantineReason;
+use keel_core::membership::autopilot::QuarantineReason;
 use keel_host::text::readable_json;
 use keel_tools::exit::ExitError;
 use keel_tools::formats::{quoted, table};

@@ -1,8 +1,7 @@
 //! The state whose keys come back.
 
 use super::PutBack;
-use keel_core::Keys;
-use keel_core::state::Checkpoint;
+use keel_core::{Checkpoint, Keys};
 use keel_host::Logger;
 use keel_host::logger::{Level, LogFormat};
 use keel_runtime_tokio::clock::Clock;

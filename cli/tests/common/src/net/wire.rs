@@ -2,7 +2,7 @@
 //! delivers them, with a delay, only some of them, or none. Which are lost depends on the seed and
 //! on the order of arrival.
 
-use keel_core::rng::Rng;
+use keel_core::basics::Rng;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

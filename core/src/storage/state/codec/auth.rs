@@ -2,7 +2,7 @@
 
 use super::desired_membership::{decode_desired_membership, encode_desired_membership};
 use super::{FieldReader, VERSION, put_count, put_string, put_strings, versioned};
-use crate::auth::{Access, Auth, Permission, Role, User};
+use crate::store::auth::{Access, Auth, Permission, Role, User};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! The encoding of the autopilot's desired membership.
 
 use super::{VERSION, put_count, put_string, put_strings, versioned};
-use crate::autopilot::DesiredMembership;
+use crate::store::DesiredMembership;
 use alloc::vec::Vec;
 
 /// Encodes a declaration: version, count and peers, then count, URLs and digests of those that are outdated.

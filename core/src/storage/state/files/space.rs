@@ -1,11 +1,11 @@
 //! The state files on a disk that is short of space.
 
 use super::{Frame, JobInFlight, StateFiles};
-use crate::limits::PAGE;
-use crate::mvcc::KvView;
+use crate::basics::limits::PAGE;
 use crate::storage::disk::File;
 use crate::storage::disk_budget::FILES_PER_ROOM;
 use crate::storage::wal::round_up;
+use crate::store::mvcc::KvView;
 use alloc::vec::Vec;
 
 /// What the disk allows, and what waits for it.

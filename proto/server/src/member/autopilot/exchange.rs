@@ -14,12 +14,12 @@ use crate::peer::headers;
 use crate::telemetry::health;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
-use keel_core::autopilot::{
+use keel_core::members::Cluster;
+use keel_core::membership::autopilot::{
     Claim, ClaimStage, Claims, Contest, Deployment, MemberSettings, MemberStage, Peers, Report,
     Running,
 };
-use keel_core::members::Cluster;
-use keel_core::startup::OperatorRequests;
+use keel_core::membership::startup::OperatorRequests;
 use keel_core::{Instant, NodeId};
 use keel_host::{Host, Time};
 use keel_wire::messages::autopilot::{

@@ -1,4 +1,4 @@
-//! Carries out what the autopilot in `keel_core::autopilot` decides.
+//! Carries out what the autopilot in `keel_core::membership::autopilot` decides.
 //!
 //! ```text
 //!   peer port ─► Exchange ◄─ Pilot ─► survey ─► the others' peer ports
@@ -27,12 +27,10 @@ pub(super) use running::PilotEnd;
 
 use super::config::{AutopilotConfig, Config};
 use keel_core::NodeId;
-use keel_core::autopilot::{
-    Autopilot, DesiredMembership, FenceWatch, Peers, RecoveryWatch, Survey,
-};
-use keel_core::members::Cluster;
-use keel_core::rng::Rng;
-use keel_core::startup::draw_id;
+use keel_core::basics::Rng;
+use keel_core::members::{Cluster, DesiredMembership};
+use keel_core::membership::autopilot::{Autopilot, FenceWatch, Peers, RecoveryWatch, Survey};
+use keel_core::membership::startup::draw_id;
 use keel_host::{Host, Logger, Time};
 use std::rc::Rc;
 use std::time::Duration;

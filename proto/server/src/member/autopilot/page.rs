@@ -3,9 +3,8 @@
 use super::Pilot;
 use super::report::Remarks;
 use super::survey::with_members;
-use keel_core::autopilot::{
-    DesiredMembership, Health, MemberStage, Peers, Report, Running, Survey, Wait,
-};
+use keel_core::members::DesiredMembership;
+use keel_core::membership::autopilot::{Health, MemberStage, Peers, Report, Running, Survey, Wait};
 use keel_wire::messages::autopilot::{DetailedPage, MemberStatus, StatusPage};
 use std::collections::BTreeMap;
 
@@ -141,8 +140,8 @@ fn is_current(survey: &Survey, url: &str, activity: &str) -> bool {
 mod tests {
     use super::*;
     use keel_core::NodeId;
-    use keel_core::autopilot::successor;
     use keel_core::members::Cluster;
+    use keel_core::membership::autopilot::successor;
 
     #[test]
     fn flags_that_are_not_in_force_do_not_pass_for_rest() {

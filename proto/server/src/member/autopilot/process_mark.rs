@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, HeaderValue};
 use keel_core::NodeId;
-use keel_core::autopilot::{Claim, ClaimStage};
+use keel_core::membership::autopilot::{Claim, ClaimStage};
 use std::net::IpAddr;
 
 const HEADER: &str = "x-keel-process";

@@ -2,7 +2,7 @@
 
 use super::{Exchange, Pilot};
 use http::StatusCode;
-use keel_core::autopilot::{CopyLabel, MemberStage, Survey, may_restore_copy};
+use keel_core::membership::autopilot::{CopyLabel, MemberStage, Survey, may_restore_copy};
 use keel_core::{Instant, NodeId};
 use keel_host::quarantine::{Pending, Quarantine, StoredCopy};
 use keel_host::storage::Directory;

@@ -1,9 +1,9 @@
 //! A member's report as it travels between members.
 
-use keel_core::autopilot::{
+use keel_core::members::Cluster;
+use keel_core::membership::autopilot::{
     Contest, Deployment, Descent, MemberSettings, MemberStage, Peers, Report, Running,
 };
-use keel_core::members::Cluster;
 use keel_core::{Index, NodeId, Term};
 use keel_wire::messages::autopilot::CopyStatus;
 use keel_wire::messages::members;

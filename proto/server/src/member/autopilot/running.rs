@@ -4,14 +4,14 @@ use super::survey::Surveyor;
 use super::{Exchange, Pilot, label_files};
 use crate::Handle;
 use crate::member::storage::record;
-use keel_core::autopilot::{
-    ClaimStage, CopyLabel, DesiredMembership, QuarantineReason, Relocation, Removal, Running,
-    Standing, Step, Survey, Wait, must_yield, rival_to_report,
+use keel_core::members::{Cluster, DesiredMembership, Member};
+use keel_core::membership::autopilot::{
+    ClaimStage, CopyLabel, QuarantineReason, Relocation, Removal, Running, Standing, Step, Survey,
+    Wait, must_yield, rival_to_report,
 };
-use keel_core::members::{Cluster, Member};
+use keel_core::membership::startup::{StartStage, Vacancy};
 use keel_core::node::with_desired_membership;
 use keel_core::raft::ChangeStep;
-use keel_core::startup::{StartStage, Vacancy};
 use keel_core::{Index, Instant, NodeId, Order, Refusal, Term};
 use keel_host::storage::Storage;
 use keel_host::{Failure, Host, Logger, Stop, Time};

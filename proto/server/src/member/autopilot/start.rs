@@ -3,11 +3,11 @@
 use super::Pilot;
 use super::exchange::ReportSource;
 use crate::Handle;
-use keel_core::autopilot::{
+use keel_core::members::Cluster;
+use keel_core::membership::autopilot::{
     ClaimStage, MemberSettings, MemberStage, Report, Running, is_abandoned, wait_for_place,
 };
-use keel_core::members::Cluster;
-use keel_core::startup::{OperatorRequests, Surveyed};
+use keel_core::membership::startup::{OperatorRequests, Surveyed};
 use keel_core::{Boot, Command, Entry, Index, Instant, NodeId, Payload};
 use keel_host::storage::StartRecord;
 use keel_host::{Host, Time};

@@ -9,10 +9,10 @@ use crate::peer::stream::Channel;
 use futures_util::future::join_all;
 use http::{Method, StatusCode};
 use keel_core::NodeId;
-use keel_core::autopilot::{
-    Contest, DesiredMembership, MemberStage, PeerSettings, Peers, Report, Running, Signs, Survey,
+use keel_core::members::{Cluster, DesiredMembership, Member};
+use keel_core::membership::autopilot::{
+    Contest, MemberStage, PeerSettings, Peers, Report, Running, Signs, Survey,
 };
-use keel_core::members::{Cluster, Member};
 use keel_host::http1::{Connection, read_response_body};
 use keel_host::{Host, Time};
 use keel_wire::messages::urls;

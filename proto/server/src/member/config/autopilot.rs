@@ -3,9 +3,9 @@
 use super::RootPassword;
 use super::backups::Backups;
 use crate::telemetry::autopilot::AutopilotStatus;
-use keel_core::autopilot::{Deployment, Peers};
-use keel_core::startup::RestoreRequest;
-use keel_core::state::Checkpoint;
+use keel_core::Checkpoint;
+use keel_core::membership::autopilot::{Deployment, Peers};
+use keel_core::membership::startup::RestoreRequest;
 use keel_host::{BoxedTask, Stop};
 use std::fmt::Debug;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! Reads backups for a member that is about to bootstrap a cluster.
 
 use super::AutopilotConfig;
+use keel_core::Checkpoint;
 use keel_core::archive::ArchiveOwner;
-use keel_core::startup::{
+use keel_core::membership::startup::{
     ArchivedCluster, Backup, BackupListing, BackupPlace, RestorePolicy, RestoreWait,
 };
-use keel_core::state::Checkpoint;
 use keel_host::BoxedTask;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -87,7 +87,7 @@ mod compat {
         Arc, ArchivedCluster, AutopilotConfig, Backup, BackupPlace, Backups, BoxedTask, Checkpoint,
     };
     use keel_core::archive::ArchiveLabel;
-    use keel_core::startup::ArchivedSpan;
+    use keel_core::membership::startup::ArchivedSpan;
 
     /// Whatever an `ArchiveReader` holds is one cluster of this deployment.
     #[derive(Debug)]

@@ -20,8 +20,7 @@ pub use member::MemberConfig;
 #[doc(hidden)]
 pub use node::{CLUSTER_TOKEN_DEFAULT, default_node};
 // The released name. A deprecated type alias would break imports of the variants.
-pub use rollback::RollbackSetting as WayBackSetting;
-pub use rollback::{EtcdVersion, RollbackSetting};
+pub use rollback::{EtcdVersion, RollbackSetting as WayBackSetting, RollbackSetting};
 pub use root_password::RootPassword;
 
 use super::archive::ArchiveWriter;
@@ -33,7 +32,7 @@ pub use crate::telemetry::metrics::FeatureGate;
 use crate::telemetry::spans::Tracing;
 use crate::telemetry::timing::SlowThresholds;
 use keel_core::members::Cluster;
-use keel_core::planner::FileOptions;
+use keel_core::storage::planner::FileOptions;
 pub use keel_host::disk::CommitMethod;
 pub use keel_host::logger::{Level, LogFormat};
 use keel_host::tls::{Acceptor, Credentials, Endpoint};

@@ -1,6 +1,6 @@
 //! The setting of rollback mode.
 
-use keel_core::members::minor;
+use keel_core::store::minor;
 use keel_wire::messages::VERSION;
 use std::fmt;
 use std::str::FromStr;

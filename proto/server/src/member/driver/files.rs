@@ -9,10 +9,10 @@ use super::spill::PendingSpill;
 use crate::member::archive::ArchiveTurn;
 use crate::member::monitor::notes::Notes;
 use crate::member::rollback::{EtcdCompletion, RollbackRunner};
-use keel_core::disk::{DiskOp, Lane};
-use keel_core::mvcc::Chunk;
-use keel_core::planner::Placed;
-use keel_core::wal::GroupCommit;
+use keel_core::storage::disk::{DiskOp, Lane};
+use keel_core::storage::planner::Placed;
+use keel_core::storage::wal::GroupCommit;
+use keel_core::store::mvcc::Chunk;
 use keel_core::{Input, Instant, Mark, Node, Output, Plan, Planner, SpillBatch};
 use keel_host::disk::Completion;
 use keel_host::storage::Storage;
@@ -167,7 +167,8 @@ impl<H: Host> MemberFiles<H> {
         }
         let claim = self.rollback.as_ref().map(|it| it.machine.claim()).unwrap_or_default();
         let claim = claim.or_yielding(node.holds_room() || publisher.has_spare_copy());
-        let inputs = self.planner.review_space(now, self.disk.free_space(), &node.view(), claim);
+        let events = self.planner.review_space(now, self.disk.free_space(), &node.view(), claim);
+        let inputs = events.into_iter().map(Input::from).collect();
         if self.planner.is_disk_short() {
             self.disk.reclaim();
         }

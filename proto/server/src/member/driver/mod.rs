@@ -35,7 +35,7 @@ use crate::api::shadow::Shadow;
 use crate::peer::{Channel, PeerInput};
 use deferred::DeferredInputs;
 use files::FileEvent;
-use keel_core::autopilot::QuarantineReason;
+use keel_core::membership::autopilot::QuarantineReason;
 use keel_core::raft::Body;
 use keel_core::{Index, Input, Instant, NodeId, Note, Output, Term};
 use keel_host::{Failure, Host, Time};

@@ -1,9 +1,8 @@
 //! Publishes the driver's results: the newest state, and batches for the hubs.
 
 use crate::{HubHandle, PublishedState};
-use keel_core::auth::Token;
-use keel_core::output::Batch;
-use keel_core::{Index, Instant, MemberHealth, NodeId, Status, Term, View};
+use keel_core::store::auth::Token;
+use keel_core::{Batch, Index, Instant, MemberHealth, NodeId, Status, Term, View};
 use std::sync::Arc;
 
 /// The driver's side of the published state.
@@ -121,8 +120,8 @@ mod tests {
     use crate::Handle;
     use crate::node::hub::tests::{status, view};
     use keel_core::Index;
-    use keel_core::auth::Tokens;
-    use keel_core::mvcc::Store;
+    use keel_core::store::auth::Tokens;
+    use keel_core::store::mvcc::Store;
     use std::time::Duration;
     use tokio::sync::mpsc;
 

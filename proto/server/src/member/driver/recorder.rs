@@ -79,7 +79,7 @@ impl RecordedNode {
     /// [`Node::set_read_ahead`], of which the same holds.
     pub(in crate::member) fn set_read_ahead(
         &mut self,
-        read_ahead: Option<keel_core::mvcc::ReadAhead>,
+        read_ahead: Option<keel_core::store::mvcc::ReadAhead>,
     ) {
         self.node.set_read_ahead(read_ahead);
     }

@@ -1,7 +1,7 @@
 //! Carries out the scrub's reads. This needs no timer, since the node's health reviews wake the driver.
 
 use crate::Metrics;
-use keel_core::disk::Damage;
+use keel_core::storage::disk::Damage;
 use keel_core::{Instant, Planner};
 use keel_host::Logger;
 use keel_host::storage::{Disk, UncachedRead};

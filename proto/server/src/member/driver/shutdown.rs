@@ -1,7 +1,7 @@
 //! Why and when the driver ends.
 
 use crate::member::config::Config;
-use keel_core::autopilot::QuarantineReason;
+use keel_core::membership::autopilot::QuarantineReason;
 use keel_core::{Index, Input, Instant, NodeId, Order, Ticket};
 use keel_host::{Failure, FailureKind, Stop};
 use std::fmt::Display;

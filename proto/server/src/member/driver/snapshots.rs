@@ -5,7 +5,7 @@ use super::reception::{ReceptionCall, refuse_unread};
 use crate::member::links::{DatabaseImport, receive_database};
 use crate::peer::DatabasePart;
 use crate::peer::snapshot::SnapshotAnnouncement;
-use keel_core::state::StateDecoder;
+use keel_core::storage::state::StateDecoder;
 use keel_core::{Index, Instant};
 use keel_host::{Failure, Host, Time};
 use tokio::sync::{mpsc, oneshot};

@@ -10,7 +10,7 @@ use crate::member::service::BoxedService;
 use crate::peer::headers;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use keel_core::members::Cluster;
-use keel_core::startup::{ListReport, LogState};
+use keel_core::membership::startup::{ListReport, LogState};
 use keel_core::{Index, NodeId, Term};
 use keel_host::http1::{Connection, read_response_body};
 use keel_host::{Host, Time};

@@ -2,7 +2,7 @@
 
 use super::missing_names::MissingNames;
 use keel_core::NodeId;
-use keel_core::autopilot::{Routes, Survey};
+use keel_core::membership::autopilot::{Routes, Survey};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Clones share the routes. Without the autopilot there are none, and the member list counts.

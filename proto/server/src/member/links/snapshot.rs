@@ -7,9 +7,8 @@ use crate::peer::snapshot::{KeptSnapshot, PATH, SnapshotAnnouncement, SnapshotBo
 use crate::peer::{DatabasePart, PeerInput, headers};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use keel_core::node::Restored;
 use keel_core::raft::Message;
-use keel_core::state::Checkpoint;
+use keel_core::{Checkpoint, Restored};
 use keel_host::http1::{Connection, read_response_body};
 use keel_host::storage::SpillJob;
 use keel_host::{BoxedTask, Host, Time};

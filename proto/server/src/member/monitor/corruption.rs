@@ -10,8 +10,8 @@ use crate::peer::corruption::{
 use crate::peer::headers::PeerIdentity;
 use http::Method;
 use keel_core::members::{Cluster, Member};
-use keel_core::mvcc::Hash;
 use keel_core::node::still_for_check;
+use keel_core::store::mvcc::Hash;
 use keel_core::{Boot, NodeId};
 use keel_host::http1::{Connection, full, read_response_body};
 use keel_host::logger::Logger;

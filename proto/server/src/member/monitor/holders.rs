@@ -3,7 +3,7 @@
 use crate::Handle;
 use crate::admission::Admission;
 use crate::member::autopilot::{label_of, outcome};
-use keel_core::autopilot::CopyLabel;
+use keel_core::membership::autopilot::CopyLabel;
 use keel_host::quarantine::Quarantine;
 use keel_host::{Logger, Stop, Time};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Warns of history that is about to fill the store, at a member without `--compact-at-quota`.
 
-use keel_core::mvcc::Usage;
+use keel_core::store::mvcc::Usage;
 use keel_host::Logger;
 
 /// The tenths of the quota at which the first warning is due.

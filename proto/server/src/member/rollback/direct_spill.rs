@@ -2,9 +2,9 @@
 //! A spill's calls cannot wait for the disk. So it only collects, and the chunks are written when the import yields.
 
 use bytes::Bytes;
-use keel_core::disk::Lane;
-use keel_core::mvcc::Chunk;
-use keel_core::planner::Placed;
+use keel_core::storage::disk::Lane;
+use keel_core::storage::planner::Placed;
+use keel_core::store::mvcc::Chunk;
 use keel_core::{Plan, Planner};
 use keel_host::Failure;
 use keel_host::storage::Disk;

@@ -3,10 +3,10 @@
 use super::direct_spill::spill_into;
 use super::marker::Marker;
 use crate::member::config::{Config, EtcdVersion, RollbackSetting};
-use keel_core::disk::File;
-use keel_core::disk_budget::{Demand, DiskBudget, FreeSpace, SpacePriority};
-use keel_core::planner::FileOptions;
 use keel_core::rollback::EtcdFile;
+use keel_core::storage::disk::File;
+use keel_core::storage::disk_budget::{Demand, DiskBudget, FreeSpace, SpacePriority};
+use keel_core::storage::planner::FileOptions;
 use keel_core::{HardState, Index, Planner, Write};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::reader::EtcdCopy;

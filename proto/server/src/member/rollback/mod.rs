@@ -18,9 +18,9 @@ pub(super) use recovery::{Reading, StoredRollback, has_etcd_files, recover};
 
 use super::config::EtcdVersion;
 use crate::Metrics;
-use keel_core::disk::{File, Lane};
 use keel_core::members::Cluster;
 use keel_core::rollback::{JobOutcome, Rollback, RollbackEvent};
+use keel_core::storage::disk::{File, Lane};
 use keel_core::{Instant, Mark, Planner};
 use keel_host::Logger;
 use keel_host::disk::DiskFailure;

@@ -1,4 +1,4 @@
-//! Does what a start needs. `core/src/startup` decides.
+//! Does what a start needs. `core/src/membership/startup` decides.
 
 mod read;
 mod refusal;
@@ -14,21 +14,20 @@ use crate::member::listen::peers::EarlyPorts;
 use crate::member::rollback::{self, Reading, RollbackRunner, has_etcd_files};
 use crate::member::storage::{owner_of_log, record};
 use futures_util::future::LocalBoxFuture;
-use keel_core::autopilot::{
+use keel_core::members::{Cluster, Member};
+use keel_core::membership::autopilot::{
     CopyLabel, Descent, MemberStage, QuarantineReason, empty_state, first_state, revision_bump,
     successor,
 };
-use keel_core::disk::File;
-use keel_core::members::{Cluster, Member};
-use keel_core::planner::FileOptions;
-use keel_core::startup::{
+use keel_core::membership::startup::{
     AskedPeer, BackupListing, DirContents, FileDamage, FoundMember, LogState, OperatorRequests,
     RejoinProposal, RestoreWait, StartDriver, StartFlags, StartRefusal, StartStage, StateSource,
     Surveyed, start,
 };
-use keel_core::state::Checkpoint;
-use keel_core::wal::LogOwner;
-use keel_core::{HardState, Index, Instant, NodeId, Planner, Term, Write};
+use keel_core::storage::disk::File;
+use keel_core::storage::planner::FileOptions;
+use keel_core::storage::wal::LogOwner;
+use keel_core::{Checkpoint, HardState, Index, Instant, NodeId, Planner, Term, Write};
 use keel_host::storage::{Storage, install};
 use keel_host::{Failure, Host, Logger, Time, yield_now};
 use keel_wire::files::restore::raised;

@@ -4,7 +4,7 @@ use crate::member::config::{Config, InitialMembership};
 use crate::member::links::member_list::ask_at;
 use keel_core::NodeId;
 use keel_core::members::{Cluster, Member};
-use keel_core::startup::{AskedPeer, InitialFlags, InitialMode, ListReport, same_urls};
+use keel_core::membership::startup::{AskedPeer, InitialFlags, InitialMode, ListReport, same_urls};
 use keel_host::logger::Logger;
 use keel_host::{AnyHost, Failure, Host, Time, advertised_as_listed, check_same_urls};
 use std::collections::{BTreeSet, VecDeque};

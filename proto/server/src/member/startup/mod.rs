@@ -1,7 +1,7 @@
 //! From a directory and flags to a running server.
 //!
 //! ```text
-//!   server ─► engine ─► actions (read | join | rejoin), as `core/src/startup` decides
+//!   server ─► engine ─► actions (read | join | rejoin), as `core/src/membership/startup` decides
 //!      │        └─► the driver
 //!      └─► the shards
 //! ```

@@ -1,11 +1,11 @@
-//! Sends the membership changes by which a member replaces its id (core/src/startup/join.rs).
+//! Sends the membership changes by which a member replaces its id (core/src/membership/startup/join.rs).
 
 use crate::member::autopilot::PeerHost;
 use crate::member::config::Config;
 use crate::peer::headers::PeerIdentity;
 use http::{HeaderValue, Method, StatusCode, header};
+use keel_core::membership::startup::RejoinProposal;
 use keel_core::raft::{Body, ChangeStep, Message};
-use keel_core::startup::RejoinProposal;
 use keel_core::{Payload, Term, Ticket};
 use keel_host::http1::{Connection, full};
 use keel_host::{Host, Logger, Time};

@@ -9,9 +9,8 @@
 //! hub then asks for the newest state, so such batches neither fill its queue nor count as missed.
 
 use super::HubCall;
-use keel_core::View;
-use keel_core::output::Batch;
 use keel_core::watch::{Coverage, Router};
+use keel_core::{Batch, View};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;

@@ -2,16 +2,16 @@
 
 use super::*;
 use crate::PublishedState;
-use keel_core::auth::Tokens;
 use keel_core::command::{Keys, Put};
-use keel_core::mvcc::Store;
+use keel_core::store::auth::Tokens;
+use keel_core::store::mvcc::Store;
 use keel_core::{Index, NodeId, Status, Term, View};
 use proptest::prelude::*;
 
 /// The driver and the clients of one hub, in any order that threads can cause.
 struct Interleaving {
     store: Store,
-    auth: Arc<keel_core::auth::Auth>,
+    auth: Arc<keel_core::store::auth::Auth>,
     shared: Arc<PublishedState>,
     hub: HubHandle,
     calls: mpsc::UnboundedReceiver<HubCall>,

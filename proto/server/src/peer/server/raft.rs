@@ -9,7 +9,7 @@ use crate::peer::stream::{Channel, StreamBody};
 use http::{Request, Response, StatusCode};
 use http_body::Body as HttpBody;
 use keel_core::NodeId;
-use keel_core::state::StateDecoder;
+use keel_core::storage::state::StateDecoder;
 use keel_transport::connection::ReadLimit;
 use keel_wire::messages::pb::raftpb;
 use keel_wire::messages::raft::decode;

@@ -3,11 +3,9 @@
 use super::keys::{KeyAction, KeyDetail, NamedKeys};
 use super::line::{AuditedCall, lease_text};
 use bytes::Bytes;
-use keel_core::auth::{Access, Request};
-use keel_core::command::{
-    AlarmAction, AlarmKind, Command, Delete, Op, OpReply, Reply, Txn, TxnReply,
-};
-use keel_core::{LeaseId, NodeId};
+use keel_core::command::{AlarmAction, AlarmKind, Command, Delete, Op, OpReply, Txn, TxnReply};
+use keel_core::store::auth::{Access, Request};
+use keel_core::{LeaseId, NodeId, Reply};
 use serde_json::Value;
 
 /// What is known of a call. Each call in progress has one, so its size counts: the cache has lost it when

@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn an_alarm_stays_as_zero_once_it_is_disarmed() {
         let gauges = Gauges::new(&Registry::new());
-        let mut view = view(&keel_core::mvcc::Store::new());
+        let mut view = view(&keel_core::store::mvcc::Store::new());
         let raised = || gauges.alarms.with_label_values(&["5", "CORRUPT"]).get();
         let shown =
             || gauges.alarms.collect().iter().map(|one| one.get_metric().len()).sum::<usize>();

@@ -1,7 +1,7 @@
 //! Metrics of the key space: what was executed on it, and its compaction.
 
 use super::histogram;
-use keel_core::mvcc::Operations;
+use keel_core::report::Operations;
 use prometheus::{Histogram, IntCounter, IntGauge, Opts, Registry};
 use std::time::Duration;
 

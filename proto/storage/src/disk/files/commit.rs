@@ -4,9 +4,9 @@ use super::Files;
 use crate::disk::map::MappedTail;
 use crate::tuning::{ThreadBlocks, thread_blocks};
 use bytes::Bytes;
-use keel_core::disk::File;
 use keel_core::limits::PAGE;
-use keel_core::wal::GroupCommit;
+use keel_core::storage::disk::File;
+use keel_core::storage::wal::GroupCommit;
 use keel_host::disk::{CommitMethod, DiskFailure};
 use std::sync::PoisonError;
 

@@ -7,11 +7,11 @@ use super::values::{
 use super::{Damage, Db, Item, ItemIter, Tree};
 use crate::messages::convert::auth::{read_role, read_user};
 use bytes::Bytes;
-use keel_core::auth::Auth;
 use keel_core::command::AlarmKind;
 use keel_core::members::Member;
-use keel_core::mvcc::Store;
-use keel_core::state::LeaseRecord;
+use keel_core::store::auth::Auth;
+use keel_core::store::lease::LeaseRecord;
+use keel_core::store::mvcc::Store;
 use keel_core::{Index, NodeId, Revision, Term};
 use std::collections::BTreeMap;
 

@@ -6,11 +6,12 @@ use super::values::{
 };
 use crate::messages::convert::auth::{role_item, user_item};
 use bytes::Bytes;
-use keel_core::auth::Auth;
 use keel_core::command::AlarmKind;
-use keel_core::members::{Cluster, minor};
-use keel_core::state::{Checkpoint, LeaseRecord};
-use keel_core::{Index, NodeId, Revision, Term, mvcc};
+use keel_core::members::Cluster;
+use keel_core::store::auth::Auth;
+use keel_core::store::lease::LeaseRecord;
+use keel_core::store::{minor, mvcc};
+use keel_core::{Checkpoint, Index, NodeId, Revision, Term};
 use std::sync::Arc;
 
 /// The version of the storage schema of these buckets.

@@ -12,7 +12,7 @@ use super::contents::{Bucket, Contents, Items};
 use super::load::{FinishedTree, PageSink, TreeBuilder, TreeLayout, TreeSurvey};
 use super::page::{ELEMENT, FREELIST, HEADER, Header, META, Meta, PAGE};
 use bytes::{BufMut, Bytes, BytesMut};
-use keel_core::mvcc::{DamagedChunk, KvView};
+use keel_core::store::mvcc::{DamagedChunk, KvView};
 use std::collections::VecDeque;
 
 /// The first page of the buckets: two metas and the freelist precede it.

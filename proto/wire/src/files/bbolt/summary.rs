@@ -7,7 +7,7 @@ use super::values::{STORAGE_VERSION, read_revision};
 use crate::files::FileError;
 use bytes::Bytes;
 use crc::{CRC_32_ISCSI, Crc, Digest, Table};
-use keel_core::mvcc::record;
+use keel_core::store::mvcc::record;
 use std::collections::BTreeSet;
 
 static CASTAGNOLI: Crc<u32, Table<16>> = Crc::<u32, Table<16>>::new(&CRC_32_ISCSI);

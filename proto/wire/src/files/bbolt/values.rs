@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use keel_core::command::AlarmKind;
 use keel_core::members::Member;
 use keel_core::raft::Configuration;
-use keel_core::state::LeaseRecord;
+use keel_core::store::lease::LeaseRecord;
 use keel_core::{LeaseId, NodeId, Revision};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};

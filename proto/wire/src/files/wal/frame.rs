@@ -8,8 +8,7 @@ use crate::messages::pb::{raftpb, walpb};
 use crate::messages::raft::{conf_state, config};
 use bytes::{BufMut, Bytes, BytesMut};
 use crc::{CRC_32_ISCSI, Crc, Table};
-use keel_core::entry::EntryKind;
-use keel_core::{HardState, Index, NodeId, RawEntry, Term};
+use keel_core::{EntryKind, HardState, Index, NodeId, RawEntry, Term};
 use prost::Message;
 use std::ops::Range;
 

@@ -4,11 +4,11 @@ use super::scan::{ScanEnd, log_files, scan};
 use super::{Snapshot, WalDamage, WalRecord, WalTail, parse_name};
 use crate::messages::convert::decode_change;
 use bytes::Bytes;
-use keel_core::entry::EntryKind;
-use keel_core::members::{Cluster, minor};
+use keel_core::members::Cluster;
 use keel_core::mutant::{Mutation, is_active};
 use keel_core::raft::{Change, ChangeStep, Configuration};
-use keel_core::{HardState, Index, NodeId, RawEntry};
+use keel_core::store::minor;
+use keel_core::{EntryKind, HardState, Index, NodeId, RawEntry};
 use prost::Message;
 
 /// The only field of an entry that states the oldest version able to read it.

@@ -3,11 +3,10 @@
 use super::frame::extend_crc;
 use crate::files::names::file_name;
 use crate::messages::pb::snappb;
-use crate::messages::raft as message;
-use crate::messages::v2_store;
+use crate::messages::{raft as message, v2_store};
 use bytes::Bytes;
+use keel_core::Checkpoint;
 use keel_core::rollback::EtcdFile;
-use keel_core::state::Checkpoint;
 use prost::Message;
 
 /// The file's name and content for a checkpoint.

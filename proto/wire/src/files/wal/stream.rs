@@ -199,7 +199,7 @@ mod tests {
     use super::*;
     use crate::files::wal::{WalWriter, name};
     use crate::messages::pb::etcdserverpb as pb;
-    use keel_core::entry::EntryKind;
+    use keel_core::EntryKind;
     use keel_core::rollback::{EtcdOp, EtcdRecord, opening};
     use prost::Message;
 

@@ -4,11 +4,10 @@ use super::names::{escape, unescape};
 use crate::messages::DecodeError;
 use crate::messages::pb::authpb;
 use crate::messages::wire::etcdserverpb as pb;
-use base64::Engine;
-use base64::alphabet;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
+use base64::{Engine, alphabet};
 use bytes::Bytes;
-use keel_core::auth::{Access, Permission, Request, Role, User};
+use keel_core::store::auth::{Access, Permission, Request, Role, User};
 use prost::Message;
 
 /// Base64 as Go decodes it: all members must read the same hash from an entry.

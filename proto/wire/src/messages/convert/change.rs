@@ -1,15 +1,12 @@
 //! Membership changes as log entries (`ConfChange`, `ConfChangeV2`).
 
-use crate::messages::DecodeError;
-use crate::messages::members;
 use crate::messages::pb::raftpb;
+use crate::messages::{DecodeError, members};
 use bytes::Bytes;
-use keel_core::entry::{HardState, Write};
 use keel_core::members::{Cluster, Member};
 use keel_core::node::still;
 use keel_core::raft::{Change, ChangeStep};
-use keel_core::state::Checkpoint;
-use keel_core::{Boot, Entry, Index, NodeId, Payload, Term, Ticket};
+use keel_core::{Boot, Checkpoint, Entry, HardState, Index, NodeId, Payload, Term, Ticket, Write};
 use prost::Message;
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Gives a transaction's empty ranges a form that all versions of etcd judge alike.
 //!
 //! Whether a user may name a range that ends before its start depends on the shape of etcd's tree of permissions
-//! (`core/src/auth/inverted.rs`), which 3.7 has changed. Members would then disagree on whether the transaction's
+//! (`core/src/store/auth/inverted.rs`), which 3.7 has changed. Members would then disagree on whether the transaction's
 //! writes happen. A range that ends at its start is as empty, and needs the permission for that key in any tree.
 
 use crate::messages::wire::etcdserverpb as pb;

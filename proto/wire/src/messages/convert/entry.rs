@@ -6,11 +6,10 @@ use crate::messages::DecodeError;
 use crate::messages::refusal::BadRequest;
 use crate::messages::wire::etcdserverpb as pb;
 use bytes::Bytes;
-use keel_core::auth::Identity;
 use keel_core::command::{Command, Range};
-use keel_core::entry::{Entry, EntryKind, Payload, RawEntry};
 use keel_core::limits::LARGE_ENTRY_BYTES;
-use keel_core::{LeaseId, NodeId, Proposal, Ticket};
+use keel_core::store::auth::Identity;
+use keel_core::{Entry, EntryKind, LeaseId, NodeId, Payload, Proposal, RawEntry, Ticket};
 use prost::Message;
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@
 //! back into that byte in a snapshot. Where a name has such a character itself, its bytes count as stray.
 
 use keel_core::Command;
-use keel_core::auth::{Identity, Request};
+use keel_core::store::auth::{Identity, Request};
 
 /// The character that stands for a byte is this plus the byte.
 const ESCAPES: u32 = 0x10_ff00;

@@ -8,7 +8,7 @@ use super::request::no_effect;
 use crate::messages::DecodeError;
 use bytes::Bytes;
 use keel_core::command::Command;
-use keel_core::members::minor;
+use keel_core::store::minor;
 use keel_core::{NodeId, Ticket};
 use prost::Message;
 use serde::Deserialize;

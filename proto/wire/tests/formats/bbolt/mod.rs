@@ -7,7 +7,7 @@ use bytes::Bytes;
 use check::check;
 use keel_core::command::{AlarmKind, Keys};
 use keel_core::members::Cluster;
-use keel_core::mvcc::{Chunk, Store};
+use keel_core::store::mvcc::{Chunk, Store};
 use keel_core::{Index, LeaseId, NodeId, Revision, Term};
 use keel_wire::files::bbolt::{
     Backend, Bucket, Contents, Db, Export, Items, Survey, Trailer, export, strip,
@@ -239,7 +239,7 @@ fn a_members_state_comes_back() {
     assert_eq!(backend.conf_state().unwrap(), Some(conf_state));
     assert_eq!(backend.scheduled_compaction().unwrap(), None);
     assert_eq!(backend.storage_version().unwrap().as_deref(), Some("3.7.0"));
-    assert_eq!(backend.auth().unwrap(), keel_core::auth::Auth::default());
+    assert_eq!(backend.auth().unwrap(), keel_core::store::auth::Auth::default());
 }
 
 /// A snapshot that etcd 3.7.3 took of a member with a compaction, leases, an alarm, a learner, a
@@ -388,7 +388,7 @@ fn a_database_states_no_newer_version_than_its_cluster_has() {
 
 #[test]
 fn a_database_states_that_a_compaction_is_not_finished() {
-    let mut store = keel_core::mvcc::Store::from_records(sample::records(9), 1, 3).unwrap();
+    let mut store = keel_core::store::mvcc::Store::from_records(sample::records(9), 1, 3).unwrap();
     store.compact(6).unwrap();
     let db = file(export(Contents { kv: store.view(), ..sample::contents(0, -1) }), 32_768);
     let backend = Backend::open(&db).unwrap();
@@ -398,7 +398,7 @@ fn a_database_states_that_a_compaction_is_not_finished() {
 
 #[test]
 fn a_name_that_no_database_can_hold_is_found_before_the_export() {
-    use keel_core::auth::{Auth, Role};
+    use keel_core::store::auth::{Auth, Role};
     use keel_wire::files::bbolt::check_names;
     let with_role = |len: usize| {
         Auth::new(None, 1, Default::default(), [("r".repeat(len), Role::default())].into())

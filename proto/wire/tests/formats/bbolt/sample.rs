@@ -3,8 +3,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use keel_core::command::AlarmKind;
 use keel_core::members::{Cluster, Member};
-use keel_core::mvcc::Store;
-use keel_core::state::LeaseRecord;
+use keel_core::store::lease::LeaseRecord;
+use keel_core::store::mvcc::Store;
 use keel_core::{Index, LeaseId, NodeId, Revision, Term};
 use keel_wire::files::bbolt::{ConfState, Contents};
 use std::sync::Arc;

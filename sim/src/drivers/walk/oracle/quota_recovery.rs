@@ -6,7 +6,7 @@ use crate::drivers::walk::members::Members;
 use crate::drivers::walk::{member_index, member_name};
 use crate::run::Violation;
 use keel_core::command::{AlarmAction, AlarmKind, Command};
-use keel_core::members::minor;
+use keel_core::store::minor;
 use keel_core::{Instant, NodeId, Note, Proposal};
 use std::collections::BTreeSet;
 use std::time::Duration;

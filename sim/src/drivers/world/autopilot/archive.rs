@@ -1,10 +1,11 @@
 //! Made-up backups: a bucket with a state that each cluster had a while ago, and snapshots.
 
 use crate::drivers::world::WORLD_EPOCH;
-use keel_core::autopilot::empty_state;
-use keel_core::startup::{ArchivedCluster, ArchivedSpan, Backup, BackupPlace, RestoreRequest};
-use keel_core::state::Checkpoint;
-use keel_core::{Instant, View};
+use keel_core::membership::autopilot::empty_state;
+use keel_core::membership::startup::{
+    ArchivedCluster, ArchivedSpan, Backup, BackupPlace, RestoreRequest,
+};
+use keel_core::{Checkpoint, Instant, View};
 use keel_host::BoxedTask;
 use keel_server::config::{AutopilotConfig, Backups};
 use std::collections::BTreeMap;

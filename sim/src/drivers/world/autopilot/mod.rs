@@ -31,7 +31,7 @@ use crate::machine::member::name;
 use crate::machine::random::Random;
 use crate::run::Violation;
 use archive::Archive;
-use keel_core::autopilot::{Deployment, Peers};
+use keel_core::membership::autopilot::{Deployment, Peers};
 use keel_core::{Instant, View};
 use keel_server::config::{AutopilotConfig, RootPassword};
 use keel_wire::messages::autopilot::{DetailedPage, StatusPage};

@@ -7,7 +7,7 @@ use crate::drivers::world::net::NEIGHBOUR;
 use crate::judge::availability::effects::Effect;
 use crate::judge::invariants::autopilot::{machine_at, majority};
 use crate::run::Violation;
-use keel_core::autopilot::{Peers, Wait};
+use keel_core::membership::autopilot::{Peers, Wait};
 use keel_core::{Instant, NodeId};
 use keel_wire::messages::autopilot::{CONFIRM_MOVE_PATH, DetailedPage};
 

@@ -11,7 +11,7 @@ use crate::judge::invariants::autopilot::machine_at;
 use crate::machine::member::{name, url};
 use crate::run::Violation;
 use keel_core::View;
-use keel_core::autopilot::{Deployment, Peers};
+use keel_core::membership::autopilot::{Deployment, Peers};
 use keel_runtime_tokio::net::{Listener, Net};
 use keel_server::{Config, Handle};
 use std::rc::Rc;

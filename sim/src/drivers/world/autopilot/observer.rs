@@ -10,7 +10,7 @@ use crate::language::CoveragePoint;
 use crate::machine::member::name;
 use crate::run::Violation;
 use keel_core::Index;
-use keel_core::startup::StartStage;
+use keel_core::membership::startup::StartStage;
 use serde_json::Value;
 
 impl Fleet<'_> {

@@ -7,7 +7,7 @@ use crate::judge::availability::effects::{Cue, Effect};
 use crate::judge::invariants::autopilot::machine_at;
 use crate::judge::invariants::copies::Holdings;
 use crate::machine::member::name;
-use keel_core::autopilot::Wait;
+use keel_core::membership::autopilot::Wait;
 use keel_wire::messages::autopilot::{RECOVER_PATH, RESTORE_COPY_PATH, StatusPage};
 
 /// For how many election timeouts the operator watches before each intervention.

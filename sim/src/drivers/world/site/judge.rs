@@ -8,9 +8,9 @@ use crate::drivers::world::machine::Machine;
 use crate::judge::invariants::autopilot::machine_at;
 use crate::machine::member::name;
 use crate::run::Violation;
-use keel_core::autopilot::REVISION_BUMP;
 use keel_core::members::Cluster;
-use keel_core::startup::StartStage;
+use keel_core::membership::autopilot::REVISION_BUMP;
+use keel_core::membership::startup::StartStage;
 use keel_core::{Instant, NodeId, Status, View};
 use serde_json::Value;
 

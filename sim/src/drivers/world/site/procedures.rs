@@ -9,12 +9,11 @@ use crate::language::{Action, Hosts};
 use crate::machine::device::Device;
 use crate::machine::member::{file_options, name, url};
 use crate::run::Violation;
-use keel_core::autopilot::empty_state;
-use keel_core::disk::Lane;
+use keel_core::membership::autopilot::empty_state;
 use keel_core::node::begin_anew;
-use keel_core::planner::FileOptions;
-use keel_core::state::Checkpoint;
-use keel_core::{Mark, NodeId, Planner, View};
+use keel_core::storage::disk::Lane;
+use keel_core::storage::planner::FileOptions;
+use keel_core::{Checkpoint, Mark, NodeId, Planner, View};
 use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
 
 impl Site<'_> {

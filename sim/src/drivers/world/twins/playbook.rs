@@ -4,7 +4,7 @@ use crate::clients::grpc::{Connection, origin};
 use crate::drivers::world::World;
 use crate::drivers::world::net::WorldNet;
 use crate::judge::availability::effects::Cue;
-use keel_core::auth::ROOT;
+use keel_core::store::auth::ROOT;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::auth_client::AuthClient;
 use std::time::Duration;

@@ -6,8 +6,8 @@ use crate::page::picture::model::{MILLISECOND, Micros, SECOND, ShownCall, ShownF
 use crate::page::picture::words::{message, snapshot, span};
 use crate::page::recording::{ReplayEnd, ReplayObserver};
 use crate::run::{Clue, Role, is_served};
+use keel_core::node::recording::{RecordedEvent, Replay};
 use keel_core::raft::Body;
-use keel_core::recording::{RecordedEvent, Replay};
 use keel_core::{Input, Instant, Mark, NodeId, Order, Output, Term, Ticket, Write};
 use keel_wire::messages::refusal::status;
 use std::collections::{BTreeMap, VecDeque};

@@ -3,9 +3,9 @@
 
 use crate::page::picture::words::{self, text};
 use crate::page::recording::ReplayEnd;
-use keel_core::command::{Command, Keys, Op, Put, Refusal, Reply};
+use keel_core::command::{Command, Keys, Op, Put, Refusal};
 use keel_core::raft::ChangeStep;
-use keel_core::{Input, LeaseId, Note, Order, Ticket};
+use keel_core::{Input, LeaseId, Note, Order, Reply, Ticket};
 use keel_wire::messages::refusal::status;
 
 /// The most operations that are shown of a branch of a transaction.

@@ -1,6 +1,6 @@
 //! Log lines for changes of users and roles, in etcd's words. Password hashes are left out.
 
-use keel_core::auth::{Access, Request};
+use keel_core::store::auth::{Access, Request};
 use serde_json::Value;
 
 /// The line for a request; `None` if it changes nothing.

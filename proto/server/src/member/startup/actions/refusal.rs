@@ -1,7 +1,7 @@
 //! What the operator reads when a start is refused.
 
 use crate::member::config::Config;
-use keel_core::startup::StartRefusal;
+use keel_core::membership::startup::StartRefusal;
 use keel_host::{Failure, FailureKind, REPAIR_ADVICE};
 
 pub(super) const DAMAGED_RECORD: &str = "keel.autopilot in the data directory is damaged: empty \

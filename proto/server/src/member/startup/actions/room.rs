@@ -4,10 +4,10 @@ use super::{FirstFiles, Starter};
 use crate::member::autopilot::outcome;
 use crate::member::monitor::holders::delete_copy;
 use keel_core::Instant;
-use keel_core::autopilot::CopyLabel;
-use keel_core::disk_budget::{Demand, DiskBudget, Shortfall, SpacePriority};
 use keel_core::members::Cluster;
-use keel_core::startup::StateSource;
+use keel_core::membership::autopilot::CopyLabel;
+use keel_core::membership::startup::StateSource;
+use keel_core::storage::disk_budget::{Demand, DiskBudget, Shortfall, SpacePriority};
 use keel_host::{Host, Time};
 use std::time::Duration;
 
