@@ -202,7 +202,7 @@ fn nothing_breaks_replay() {
     // and a bug that the simulator plants.
     let exempt = [
         "proto/machine/src/clock.rs",
-        "proto/base/src/net/dns.rs",
+        "proto/host/src/net/dns.rs",
         "proto/process/src/clock.rs",
         "proto/storage/src/entropy.rs",
         "proto/process/src/entropy.rs",
@@ -214,7 +214,7 @@ fn nothing_breaks_replay() {
     for source in sources() {
         let bound = ["core/", "proto/", "runtime-tokio/", "sim/"];
         // The simulator has no TLS.
-        let is_tls = source.path.starts_with("proto/tls/");
+        let is_tls = source.path.starts_with("proto/host/src/tls/");
         // Runs on real processes are not replayed.
         let is_real = source.path.starts_with("sim/src/drivers/real/");
         if is_tls || is_real || !bound.iter().any(|room| source.path.starts_with(room)) {

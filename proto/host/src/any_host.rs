@@ -3,11 +3,10 @@
 //! The body of an `async fn` is compiled in each crate that polls it, even if it is not generic. So generic code
 //! enters such code through a plain function, which spawns the future or returns it in a box.
 
-use crate::{BoxedTask, Host};
+use crate::tls::Connector;
+use crate::{AnyTime, BoxedTask, Host};
 use futures_util::future::LocalBoxFuture;
 use hyper::rt::{Read, Write};
-use keel_base::AnyTime;
-use keel_tls::Connector;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;

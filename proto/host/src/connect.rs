@@ -5,7 +5,7 @@ use super::tls::Stream;
 use keel_wire::messages::urls;
 use std::io;
 
-pub use keel_base::keepalive;
+pub use crate::keepalive::keepalive;
 
 /// Connects to a URL. `protocol` is announced to servers that must know it with the TLS handshake.
 /// Also returns what requests call the server.

@@ -1,8 +1,8 @@
 //! What a runtime lends to the server: connections, time and tasks.
 
+use crate::Time;
+use crate::tls::Connector;
 use hyper::rt::{Executor, Read, Write};
-use keel_base::Time;
-use keel_tls::Connector;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;

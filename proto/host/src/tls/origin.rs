@@ -2,8 +2,8 @@
 //! stolen key is of no use elsewhere.
 
 use super::x509::Certificate;
-use crate::UnauthorizedClient;
-use keel_base::net::{lookup_host, lookup_names};
+use crate::net::{lookup_host, lookup_names};
+use crate::tls::UnauthorizedClient;
 use std::net::IpAddr;
 
 /// Looks for the client's address in the certificate, and then among the addresses of its host

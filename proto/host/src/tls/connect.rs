@@ -1,9 +1,9 @@
 //! The client's side of a TLS handshake.
 
 use super::{ClientCredentials, Stream};
+use crate::Logger;
 use hyper::rt::{Read, Write};
 use hyper_util::rt::TokioIo;
-use keel_base::Logger;
 use keel_wire::messages::urls;
 use std::io;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! As in Go, a damaged section does not hide the others, so the library gets one section at a time. Its errors
 //! quote the file, which may hold a key, and are never passed on.
 
-use keel_base::text::decode;
+use crate::text::decode;
 use pem::PemError;
 use thiserror::Error;
 

@@ -1,7 +1,7 @@
 //! Connects to whichever address of a name responds first ("Happy Eyeballs", RFC 8305).
 
 use super::resolve::resolve;
-use crate::keepalive;
+use crate::keepalive::keepalive;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use socket2::SockRef;

@@ -41,7 +41,7 @@ fn inspect(
 
 #[cfg(test)]
 mod tests {
-    use crate::{AllowedNames, CertifiedPair, ClientCredentials, ClientTls, Suites, Trust};
+    use crate::tls::{AllowedNames, CertifiedPair, ClientCredentials, ClientTls, Suites, Trust};
     use rcgen::{CertificateParams, DnType, KeyPair, date_time_ymd};
 
     #[test]
@@ -66,7 +66,7 @@ mod tests {
             (&[("c", 2035)], ["2035", "2045"]),
         ] {
             write("cert", chain.iter().map(pem).collect());
-            let year = |(_, end)| keel_base::format_timestamp(end)[..4].to_owned();
+            let year = |(_, end)| crate::format_timestamp(end)[..4].to_owned();
             assert_eq!(tls.expiries().into_iter().map(year).collect::<Vec<_>>(), expected);
         }
     }

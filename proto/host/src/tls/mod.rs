@@ -15,9 +15,6 @@
 //!            x509 (chains to trusted certificates) · AllowedNames (their names) · origin (their hosts)
 //! ```
 
-// What only the server calls is unused elsewhere.
-#![cfg_attr(not(unix), allow(dead_code, unused_imports))]
-
 mod accept;
 mod algorithms;
 mod allowed;
@@ -77,7 +74,7 @@ cfg_select! {
     _ => {}
 }
 
-use keel_base::Logger;
+use crate::Logger;
 use std::fmt::Debug;
 use std::io;
 use std::net::IpAddr;

@@ -4,7 +4,7 @@ use super::der::{Algorithm, Malformed, Oid, Signed, Timestamp, read, whole_bytes
 use super::extensions::{Extension, Extensions};
 use super::names::{self, AltName};
 use super::public_key::PublicKey;
-use crate::algorithms::ALGORITHMS;
+use crate::tls::algorithms::ALGORITHMS;
 use asn1::{Asn1Read, BigUint, BitString, SequenceOf, Tlv};
 use rustls::pki_types::UnixTime;
 use rustls::{CertificateError, Error};

@@ -1,7 +1,7 @@
 //! Revocation lists.
 
 use super::der::{Algorithm, Signed, Timestamp, read, without_zeros};
-use crate::sections::sections;
+use crate::tls::sections::sections;
 use asn1::{Asn1Read, BigInt, Sequence, SequenceOf};
 use std::collections::BTreeSet;
 

@@ -6,8 +6,8 @@ use super::suites::{SLOW_GROUPS, USUAL_GROUPS};
 use super::verifiers::ClientVerifier;
 use super::x509::{Certificate, Malformed, Purpose, revoked_serials};
 use super::{AllowedNames, CertifiedPair, Expiries, Suites, origin};
-use crate::{Admission, CommonName, ServerCredentials, UnauthorizedClient};
-use keel_base::Logger;
+use crate::Logger;
+use crate::tls::{Admission, CommonName, ServerCredentials, UnauthorizedClient};
 use rustls::crypto::SupportedKxGroup;
 use rustls::pki_types::CertificateDer;
 use rustls::server::danger::ClientCertVerifier;
@@ -155,8 +155,8 @@ impl ServerCredentials for ServerTls {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ClientCredentials;
-    use crate::{ClientTls, SelfSigned, Trust};
+    use crate::tls::ClientCredentials;
+    use crate::tls::{ClientTls, SelfSigned, Trust};
     use rcgen::{CertificateParams, CustomExtension, DnType, KeyPair};
     use rustls::{ClientConnection, HandshakeKind, ServerConnection};
     use std::net::Ipv4Addr;

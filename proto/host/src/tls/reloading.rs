@@ -10,7 +10,7 @@
 
 use super::expiry::{Expiries, expiries};
 use super::files::{CertificateSource, FileBytes};
-use keel_base::Logger;
+use crate::Logger;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::{fmt, io};
 
