@@ -14,14 +14,3 @@
 pub mod server;
 #[doc(hidden)]
 pub mod utl;
-
-// The paths that these had in released versions.
-#[cfg(unix)]
-#[doc(hidden)]
-pub use keel_load as load;
-#[doc(hidden)]
-pub use keel_tools::{
-    archive, command_line, connection, database_file, decryption, dns_srv, duration, exit, formats,
-    go_errors, key_levels, key_usage, kubernetes, listing, live_keys, name_service, object_diff,
-    progress, received, snapshot_location, status, stdout,
-};

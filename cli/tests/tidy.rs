@@ -1,6 +1,6 @@
 //! The rules for this code base, as tests.
 
-use keel_cli::server::{flags, gates};
+use keel_process::parser::{flags, gates};
 use keel_testing::tool::Tool;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -3,11 +3,12 @@
 use clap::{ArgAction, Args};
 use hyper_util::rt::TokioIo;
 use keel_host::Logger;
+use keel_host::settings::dns_srv;
+use keel_host::settings::endpoint::{Address, TlsFlags, TlsSettings};
 use keel_host::tls::{Stream, go_error_text};
 use keel_machine::connect::connect_as_client;
-use keel_tools::connection::{Address, TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
-use keel_tools::{dns_srv, go_errors};
+use keel_tools::go_errors;
 use keel_wire::messages::urls::socket_path;
 use std::fmt::Display;
 use std::io;

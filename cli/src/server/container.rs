@@ -2,7 +2,7 @@
 //! contain the flags of each container: without any, it uses those of the container's first
 //! process.
 
-use super::settings::HEALTH;
+use keel_process::parser::HEALTH;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;

@@ -1,9 +1,7 @@
 //! Why the process ends, in its log: who reads the configured outputs may never see standard error.
 
-use super::flags::Options;
-use super::log::logs;
-use super::settings::Settings;
 use keel_host::Logger;
+use keel_process::parser::{Options, Settings, logs};
 use keel_server::config::LogOutput;
 use keel_tools::exit::ExitError;
 use std::sync::mpsc;

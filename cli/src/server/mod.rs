@@ -1,51 +1,22 @@
-//! The command line of the server.
-//!
-//! ```text
-//!   arguments, ETCD_* or a file
-//!     ─► Settings        the text of each flag, and where it was set
-//!     ─► Options         the value of each flag, by the parser in its row of the table
-//!     ─► CheckedConfig   each protection holds, and the values fit each other; `check-flags` needs no more
-//!     ─► MemberConfig    with keys, certificates and the machine's cores, for a runtime
-//! ```
+//! The program `etcd`: it reads its flags with [`keel_process::parser`], finds its cluster, and runs the server.
 
-#[macro_use]
-pub mod flags;
-
-mod archive;
-mod authentication;
-mod autopilot;
-mod command_line;
-mod compaction;
-mod config;
+mod backups;
 mod container;
-mod default_host;
 mod discovery;
 mod ending;
-mod file;
-pub mod gates;
-mod log;
-mod protection;
-mod remarks;
 mod restart;
 mod runtime;
-mod settings;
 mod shadow;
-mod tls;
-#[doc(hidden)]
-pub mod tuning;
-mod urls;
-mod values;
 
 pub use runtime::why_not_glommio;
-pub use settings::{Invocation, Settings};
 
-use config::CheckedConfig;
-use flags::Options;
+use backups::StoredBackups;
 use keel_host::{FailureKind, Logger, signals};
+use keel_process::parser::{self, CheckedConfig, Invocation, Options, Settings, autopilot};
 use keel_runtime_tokio::StartupThread;
 use keel_server::api::VERSION;
 use keel_server::config::MemberConfig;
-use keel_server::{Config, lifecycle_log};
+use keel_server::lifecycle_log;
 use keel_tools::exit::{ExitError, exit_code};
 use keel_tools::stdout::print;
 use restart::OwnProgram;
@@ -74,17 +45,23 @@ pub fn main() -> ExitCode {
 fn run(arguments: impl Iterator<Item = OsString>, only_checks: bool) -> Result<(), ExitError> {
     signals::exit_on_signals()?;
     match Settings::read(arguments, std::env::vars_os())? {
-        Invocation::Help => print(command_line::help().as_bytes()),
+        Invocation::Help => print(parser::help().as_bytes()),
         Invocation::Version => print(version().as_bytes()),
         Invocation::Health(settings) => {
-            Ok(keel_runtime_tokio::ask_ready(CheckedConfig::of(&settings)?.for_health_check())?)
+            Ok(keel_runtime_tokio::ask_ready(checked(&settings)?.for_health_check())?)
         }
         Invocation::Serve(settings) => {
-            let settings = default_host::advertised(*settings);
-            let checked = CheckedConfig::of(&settings);
-            if only_checks { checked?.check_files() } else { serve(&settings, checked) }
+            let settings = parser::advertised(*settings);
+            let checked = checked(&settings);
+            if only_checks { Ok(checked?.check_files()?) } else { serve(&settings, checked) }
         }
     }
+}
+
+fn checked(settings: &Settings) -> Result<CheckedConfig, ExitError> {
+    let checked = CheckedConfig::of(settings)?;
+    runtime::check(checked.options.runtime)?;
+    Ok(checked)
 }
 
 /// Runs the server. From the moment that its settings are accepted, its log has the reason of any end.
@@ -113,6 +90,9 @@ fn serve_logged(
     }
     let program = OwnProgram::find();
     let pages = StartupThread::start(&config, logger)?;
+    if let Some(autopilot) = &mut config.autopilot {
+        autopilot.backups = StoredBackups::of(&options, logger)?;
+    }
     autopilot::complete(&options, &mut config, logger)?;
     let shadow = shadow::begin(&mut options, &config, logger)?;
     if shadow.is_some() || discovery::find_members(&mut options)? {
@@ -132,34 +112,9 @@ fn serve_logged(
     }
 }
 
-/// Checks all settings, and reads the keys and passwords that they name.
-///
-/// # Errors
-///
-/// The line that the server would end with.
-pub fn config(settings: &Settings) -> Result<Config, ExitError> {
-    Ok(CheckedConfig::of(settings)?.with_files()?.into_released())
-}
-
-/// Whether a server would start with these settings, as far as that is known without one. Creates
-/// the certificates that it would make itself.
-///
-/// # Errors
-///
-/// The line that the server would end with.
-pub fn check(settings: &Settings) -> Result<(), ExitError> {
-    with_certificates(&CheckedConfig::of(settings)?).map(drop)
-}
-
-fn with_certificates(checked: &CheckedConfig) -> Result<MemberConfig, ExitError> {
-    let mut config = checked.with_files()?;
-    checked.tls.prepare(&checked.options, &mut config)?;
-    Ok(config)
-}
-
 /// The runtime, and the server's configuration.
 fn prepared(checked: &CheckedConfig) -> Result<(Runtime, MemberConfig), ExitError> {
-    let mut config = with_certificates(checked)?;
+    let mut config = checked.with_certificates()?;
     Ok((Runtime::of(checked.options.runtime, &mut config)?, config))
 }
 

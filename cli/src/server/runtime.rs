@@ -1,8 +1,8 @@
-//! Selects the runtime: `--runtime=tokio|glommio|auto`, and `--wal-commit`.
+//! Selects the runtime that `--runtime` asks for, and runs the server on it.
 
-use super::flags::{FlagText, Options};
 use keel_host::disk::CommitMethod;
 use keel_host::{Failure, Logger};
+use keel_process::parser::RuntimeChoice;
 use keel_process::usage::count_descriptors;
 use keel_server::Config;
 use keel_server::config::MemberConfig;
@@ -13,50 +13,11 @@ use serde_json::Value;
 use std::num::NonZeroUsize;
 use std::thread;
 
-/// The value of `--runtime`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RuntimeChoice {
-    Named(Runtime),
-    /// glommio, if this machine supports it.
-    Auto,
-}
-
-impl RuntimeChoice {
-    pub(super) fn of(flag: FlagText<'_>) -> Result<RuntimeChoice, ExitError> {
-        match flag.text() {
-            "tokio" => Ok(RuntimeChoice::Named(Runtime::Tokio)),
-            #[cfg(has_glommio)]
-            "glommio" => Ok(RuntimeChoice::Named(Runtime::Glommio)),
-            #[cfg(not(has_glommio))]
-            "glommio" => Err(ExitError::new(
-                "--runtime=glommio is not part of this build; use --runtime=tokio",
-            )),
-            "auto" => Ok(RuntimeChoice::Auto),
-            other => Err(ExitError::new(format!(
-                "unknown runtime {other:?}, supported values tokio, glommio, auto"
-            ))),
-        }
-    }
-}
-
-pub(super) fn commit_method(flag: FlagText<'_>) -> Result<CommitMethod, ExitError> {
-    match flag.text().to_ascii_lowercase().as_str() {
-        "auto" => Ok(CommitMethod::Auto),
-        "map" => Ok(CommitMethod::Map),
-        "write" => Ok(CommitMethod::Pwrite),
-        other => Err(ExitError::new(format!(
-            "unknown --wal-commit {other:?}, supported values map, write, auto"
-        ))),
-    }
-}
-
-/// Refuses flags that contradict each other.
-pub(super) fn check(options: &Options) -> Result<(), ExitError> {
-    let may_be_tokio =
-        matches!(options.runtime, RuntimeChoice::Named(Runtime::Tokio) | RuntimeChoice::Auto);
-    if options.wal_commit != CommitMethod::Auto && !may_be_tokio {
+/// Refuses a runtime that this build lacks.
+pub(super) fn check(choice: RuntimeChoice) -> Result<(), ExitError> {
+    if choice == RuntimeChoice::Glommio && cfg!(not(has_glommio)) {
         return Err(ExitError::new(
-            "--wal-commit is for --runtime=tokio: glommio commits through io_uring",
+            "--runtime=glommio is not part of this build; use --runtime=tokio",
         ));
     }
     Ok(())
@@ -75,12 +36,14 @@ impl Runtime {
     /// contains the choice and its reason.
     pub(super) fn of(choice: RuntimeChoice, config: &mut Config) -> Result<Runtime, ExitError> {
         let (runtime, why) = match choice {
-            RuntimeChoice::Named(Runtime::Tokio) => (Runtime::Tokio, None),
+            RuntimeChoice::Tokio => (Runtime::Tokio, None),
             #[cfg(has_glommio)]
-            RuntimeChoice::Named(Runtime::Glommio) => {
+            RuntimeChoice::Glommio => {
                 keel_runtime_glommio::probe()?;
                 (Runtime::Glommio, None)
             }
+            #[cfg(not(has_glommio))]
+            RuntimeChoice::Glommio => unreachable!("`check` has refused it"),
             RuntimeChoice::Auto if config.backend != CommitMethod::Auto => {
                 (Runtime::Tokio, Some(String::from("--wal-commit is set")))
             }

@@ -11,7 +11,6 @@ mod refusal;
 mod secrets;
 pub mod tools;
 mod unread;
-pub mod values;
 
 pub use completion::complete;
 pub use refusal::{mistake, usage};
@@ -23,6 +22,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, Parser};
 use find::{Found, WORDS, find, needs_value};
+use keel_host::settings::values;
 use std::any::TypeId;
 use std::ffi::OsString;
 use std::process::ExitCode;

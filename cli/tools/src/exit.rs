@@ -1,6 +1,7 @@
 //! How a program ends: successfully, or with one line for its user and an exit code.
 
 use keel_host::Failure;
+use keel_host::settings::SettingError;
 use keel_wire::files::FileError;
 use keel_wire::files::bbolt::Damage;
 use keel_wire::files::wal::WalDamage;
@@ -31,7 +32,7 @@ impl ExitError {
         ExitError::new("")
     }
 
-    /// A server's command line that cannot be parsed.
+    /// A command line that cannot be parsed.
     pub fn syntax(line: impl Into<String>) -> ExitError {
         ExitError::new(line).with_code(2)
     }
@@ -98,6 +99,12 @@ from_errors!(io::Error, Damage, WalDamage, FileError);
 impl From<Failure> for ExitError {
     fn from(failure: Failure) -> ExitError {
         ExitError::new(failure.to_string()).with_code(failure.code())
+    }
+}
+
+impl From<SettingError> for ExitError {
+    fn from(error: SettingError) -> ExitError {
+        ExitError::new(error.line).with_code(error.code)
     }
 }
 

@@ -1,7 +1,7 @@
 //! What the tools' output formats have in common: tables, sizes, quoted bytes, and the errors for formats
 //! that a command lacks.
 
-use keel_host::text::is_printable;
+pub use keel_host::text::quoted;
 
 /// etcd's error for an unknown format.
 pub const NO_FORM: &str = "unsupported output format";
@@ -11,35 +11,6 @@ pub const NO_PROTOBUF: &str = "protobuf not supported as output format";
 pub const NO_FIELDS: &str = "fields not supported as output format";
 /// etcd's error for a response without table output.
 pub const NO_TABLE: &str = "table not supported as output format";
-
-/// Go's `%q` of bytes that are mostly text.
-pub fn quoted(bytes: &[u8]) -> String {
-    let mut out = String::from("\"");
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            match c {
-                '"' => out.push_str("\\\""),
-                '\\' => out.push_str("\\\\"),
-                '\n' => out.push_str("\\n"),
-                '\r' => out.push_str("\\r"),
-                '\t' => out.push_str("\\t"),
-                '\x07' => out.push_str("\\a"),
-                '\x08' => out.push_str("\\b"),
-                '\x0b' => out.push_str("\\v"),
-                '\x0c' => out.push_str("\\f"),
-                c if c.is_ascii_control() => out.push_str(&format!("\\x{:02x}", u32::from(c))),
-                c if is_printable(c) => out.push(c),
-                ..='\u{ffff}' => out.push_str(&format!("\\u{:04x}", u32::from(c))),
-                c => out.push_str(&format!("\\U{:08x}", u32::from(c))),
-            }
-        }
-        for byte in chunk.invalid() {
-            out.push_str(&format!("\\x{byte:02x}"));
-        }
-    }
-    out.push('"');
-    out
-}
 
 /// A table as etcd draws it: headings centred, numbers and booleans to the right.
 pub fn table(heads: &[&str], rows: &[Vec<String>]) -> String {
@@ -109,13 +80,6 @@ pub fn human(bytes: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn bytes_are_quoted_as_go_quotes_them() {
-        assert_eq!(quoted(b"a\"b\\\n\x00\xff"), "\"a\\\"b\\\\\\n\\x00\\xff\"");
-        assert_eq!(quoted("gr\u{fc}n\u{9b}".as_bytes()), "\"gr\u{fc}n\\u009b\"");
-        assert_eq!(quoted("\u{202e}\u{a0}\u{e0041}".as_bytes()), r#""\u202e\u00a0\U000e0041""#);
-    }
 
     #[test]
     fn sizes_are_written_as_etcd_writes_them() {

@@ -1,4 +1,4 @@
-//! What the programs share: command lines as etcd's take them, exit codes, connections to a cluster, and
+//! What the programs share: command lines as etcd's take them, exit codes, the readers of archives, and
 //! the formats of their output. What only one program needs is in its folder.
 
 // What only the server calls is unused elsewhere.
@@ -6,11 +6,8 @@
 
 pub mod archive;
 pub mod command_line;
-pub mod connection;
 pub mod database_file;
 pub mod decryption;
-pub mod dns_srv;
-pub mod duration;
 pub mod exit;
 pub mod formats;
 pub mod go_errors;
@@ -25,8 +22,6 @@ pub mod progress;
 pub mod received;
 #[doc(hidden)]
 pub mod redirects;
-#[doc(hidden)]
-pub mod size;
 pub mod snapshot_location;
 pub mod status;
 pub mod stdout;

@@ -1,6 +1,5 @@
 //! How a client recognizes that a sick member sends it to another endpoint.
 
-use crate::connection::goes_on;
 use keel_wire::messages::health::{CANNOT_SERVE, NEVER_SENT};
 use std::error::Error;
 use tonic::{Code, Status};
@@ -56,6 +55,14 @@ impl WatchRetries {
         }
         goes_on(status)
     }
+}
+
+/// Whether another stream may succeed: the connection broke, or the member stopped. Other errors of
+/// a member are final, and so is a cluster without a leader.
+fn goes_on(status: &Status) -> bool {
+    let transport = std::error::Error::source(status).is_some();
+    let passing = matches!(status.code(), Code::Unavailable | Code::Internal | Code::Cancelled);
+    (transport || passing) && status.message() != "etcdserver: no leader"
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Where a snapshot is written to or read from: the argument of `snapshot save`, `restore` and `status`.
 
-use crate::connection::public_servers;
 use keel_host::Failure;
+use keel_host::settings::endpoint::public_servers;
 use keel_storage::object_storage::{StorageUrl, StoredObject};
 use std::fmt;
 

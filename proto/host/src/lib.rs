@@ -23,6 +23,7 @@ mod peer_urls;
 pub mod quarantine;
 #[doc(hidden)]
 pub mod reader;
+pub mod settings;
 #[cfg(unix)]
 pub mod signals;
 mod stop;

@@ -104,9 +104,45 @@ pub struct NotText {
     encoding: &'static str,
 }
 
+/// Go's `%q` of bytes that are mostly text.
+pub fn quoted(bytes: &[u8]) -> String {
+    let mut out = String::from("\"");
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match c {
+                '"' => out.push_str("\\\""),
+                '\\' => out.push_str("\\\\"),
+                '\n' => out.push_str("\\n"),
+                '\r' => out.push_str("\\r"),
+                '\t' => out.push_str("\\t"),
+                '\x07' => out.push_str("\\a"),
+                '\x08' => out.push_str("\\b"),
+                '\x0b' => out.push_str("\\v"),
+                '\x0c' => out.push_str("\\f"),
+                c if c.is_ascii_control() => out.push_str(&format!("\\x{:02x}", u32::from(c))),
+                c if is_printable(c) => out.push(c),
+                ..='\u{ffff}' => out.push_str(&format!("\\u{:04x}", u32::from(c))),
+                c => out.push_str(&format!("\\U{:08x}", u32::from(c))),
+            }
+        }
+        for byte in chunk.invalid() {
+            out.push_str(&format!("\\x{byte:02x}"));
+        }
+    }
+    out.push('"');
+    out
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bytes_are_quoted_as_go_quotes_them() {
+        assert_eq!(quoted(b"a\"b\\\n\x00\xff"), "\"a\\\"b\\\\\\n\\x00\\xff\"");
+        assert_eq!(quoted("gr\u{fc}n\u{9b}".as_bytes()), "\"gr\u{fc}n\\u009b\"");
+        assert_eq!(quoted("\u{202e}\u{a0}\u{e0041}".as_bytes()), r#""\u202e\u00a0\U000e0041""#);
+    }
 
     #[test]
     fn what_cannot_be_seen_is_hidden() {

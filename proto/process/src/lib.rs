@@ -1,5 +1,6 @@
 //! What a server's process has around its runtime, whichever that is.
 //!
+//! - [`parser`]: from flags, variables and a file to the member's configuration
 //! - [`ServerSetup`]: the log's outputs, free ports, the locked data directory
 //! - [`InitDaemon`]: notifications for systemd
 //! - threads beside the runtime: [`Recorder`], [`ObjectArchive`], the audit log's, those for passwords
@@ -9,6 +10,7 @@ mod clock;
 mod entropy;
 mod freeze_guard;
 mod memory_lock;
+pub mod parser;
 mod password_threads;
 mod recorder;
 mod setup;

@@ -2,7 +2,7 @@
 
 use super::value::Value;
 use super::{Action, Knobs, Scenario};
-pub(crate) use keel_cli::server::tuning::Tuning;
+pub(crate) use keel_process::parser::tuning::Tuning;
 use keel_server::config::QUOTA_DEFAULT;
 use std::time::Duration;
 

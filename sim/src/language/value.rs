@@ -64,7 +64,7 @@ impl Value for Duration {
     const PLACEHOLDER: &'static str = "DURATION";
 
     fn parse(word: &str) -> Result<Duration, String> {
-        let time = keel_tools::duration::parse_with_days(word)
+        let time = keel_host::settings::duration::parse_with_days(word)
             .ok_or_else(|| format!("{word:?} is not a duration such as 20ms, 2.5s or 1m30s"))?;
         // Scenarios are printed in whole microseconds.
         match u64::try_from((time.as_nanos() + 500) / 1000) {

@@ -28,7 +28,7 @@ const NO_TOKIO_UNSTABLE: &str = "this build lacks `--cfg tokio_unstable`, so equ
 pub struct ClusterBuilder {
     pub(crate) configs: Vec<MemberConfig>,
     #[cfg(feature = "flags")]
-    pub(crate) tuning: keel_cli::server::tuning::Tuning,
+    pub(crate) tuning: keel_process::parser::tuning::Tuning,
     snapshot: Option<PathBuf>,
     seed: u64,
     sync_time: Duration,

@@ -1,7 +1,7 @@
 //! etcd's flags for simulated members, through the server's own parser.
 
 use crate::{Cluster, ClusterBuilder, warn_once};
-use keel_cli::server::tuning::Tuning;
+use keel_process::parser::tuning::Tuning;
 use keel_server::config::MemberConfig;
 
 impl ClusterBuilder {

@@ -44,7 +44,7 @@ pub(crate) struct Member {
     pub(crate) config: RefCell<MemberConfig>,
     /// The flags that it has been given.
     #[cfg(feature = "flags")]
-    pub(crate) tuning: RefCell<keel_cli::server::tuning::Tuning>,
+    pub(crate) tuning: RefCell<keel_process::parser::tuning::Tuning>,
     seed: u64,
     starts: Cell<u64>,
     volume: Rc<RefCell<Volume>>,

@@ -66,7 +66,7 @@ pub(crate) struct GrpcProxy {
     #[arg(long, default_value_t = 4294967295)]
     pub(super) max_concurrent_streams: u64,
     /// Memory for the requests and responses of all clients, in bytes; 0 is a quarter of the process's limit
-    #[arg(long, default_value_t = 0, value_parser = keel_tools::size::parse)]
+    #[arg(long, default_value_t = 0, value_parser = keel_host::settings::size::parse)]
     pub(super) client_memory_bytes: usize,
     /// Client certificate for the cluster, a PEM file; must not have a common name
     #[arg(long, default_value = "")]

@@ -11,6 +11,7 @@ use super::window::Windows;
 use super::{GrpcProxy, Proxy, ProxyService, REQUEST_MAX, cluster};
 use crate::endpoints::unbound;
 use hyper_util::rt::TokioTimer;
+use keel_host::settings::endpoint::{TlsFlags, TlsSettings};
 use keel_host::tls::{
     Acceptor, AllowedNames, CertificateSource, CertifiedPair, ClientRequirements, Endpoint,
     SelfSigned, ServerCredentials, ServerTls, Suites,
@@ -23,7 +24,6 @@ use keel_machine::listen_address::in_both_families;
 use keel_machine::memory_limit::client_memory;
 use keel_machine::net::{Net, TcpNet};
 use keel_machine::usage::{Supervisor, supervise};
-use keel_tools::connection::{TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_transport::acceptor::{PortServer, unread_counters};
 use keel_transport::balancer::shares;
@@ -160,7 +160,7 @@ impl GrpcProxy {
                 )));
             }
         }
-        TlsSettings::of(flags)
+        Ok(TlsSettings::of(flags)?)
     }
 
     /// Refuses an endpoint in plaintext beside the files for TLS.

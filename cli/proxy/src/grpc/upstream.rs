@@ -12,7 +12,7 @@ use crate::endpoints::{connect, unreached};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
-use keel_tools::connection::{Address, TlsSettings};
+use keel_host::settings::endpoint::{Address, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_tools::redirects::is_refusal;
 use keel_wire::messages::health::FAILOVER_HEADER;
@@ -373,7 +373,7 @@ impl UpstreamMember {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keel_tools::connection::TlsFlags;
+    use keel_host::settings::endpoint::TlsFlags;
 
     #[test]
     fn a_member_list_does_not_turn_tls_off() {

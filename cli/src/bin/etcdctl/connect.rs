@@ -6,9 +6,9 @@
 //! closes each connection until the server behind it listens.
 
 use hyper_util::rt::TokioIo;
+use keel_host::settings::endpoint::Address;
 use keel_host::tls::{Connector, Stream, go_error_text};
 use keel_runtime_tokio::connect_as_client;
-use keel_tools::connection::Address;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! `--discovery-srv`: the endpoints in a domain's DNS records.
 
-use keel_tools::dns_srv;
+use keel_host::settings::dns_srv;
 use keel_tools::exit::ExitError;
 
 /// The endpoints, those with TLS first. Unless `insecure` is set, only those with TLS count: their

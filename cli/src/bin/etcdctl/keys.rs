@@ -3,7 +3,7 @@
 use super::client::CtlClient;
 use super::output::{Output, OutputFormat};
 use clap::Args as ClapArgs;
-use keel_tools::command_line::values::integer_in;
+use keel_host::settings::values::integer_in;
 use keel_tools::exit::ExitError;
 use keel_tools::formats::quoted;
 use keel_tools::key_levels::behind_prefix;

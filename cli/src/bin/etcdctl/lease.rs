@@ -8,7 +8,7 @@ use super::session;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
-use keel_tools::command_line::values::integer_in;
+use keel_host::settings::values::integer_in;
 use keel_tools::exit::ExitError;
 use keel_tools::redirects::{is_redirected_stream, is_unsent};
 use keel_tools::stdout::print;

@@ -6,7 +6,7 @@ use super::login::Identity;
 use super::watch::COMPACTED;
 use super::watcher::Watcher;
 use clap::Args as ClapArgs;
-use keel_tools::connection::{TlsFlags, refuse_credentials};
+use keel_host::settings::endpoint::{TlsFlags, refuse_credentials};
 use keel_tools::exit::ExitError;
 use keel_tools::progress;
 use keel_tools::stdout::say;

@@ -1,7 +1,7 @@
 //! `--discovery-srv`: a domain's DNS records name the members of a new cluster.
 
-use crate::server::flags::Options;
-use keel_tools::dns_srv::{ServiceTarget, look_up};
+use keel_host::settings::dns_srv::{ServiceTarget, look_up};
+use keel_process::parser::Options;
 use keel_tools::exit::ExitError;
 use std::net::SocketAddr;
 

@@ -1,27 +1,11 @@
 //! `--discovery-token`: the members of a new cluster find each other through a running one.
 
-use crate::server::config::own_member_list;
-use crate::server::flags::Options;
-use crate::server::log::logs;
-use crate::server::tls::check_client;
-use keel_server::config::InitialMembership;
+use keel_host::settings::endpoint::{Address, TlsSettings};
+use keel_process::parser::discovery::{endpoints, tls_flags};
+use keel_process::parser::{Options, logs, own_member_list};
 use keel_server::registry::Registry;
-use keel_tools::connection::{Address, TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
-
-/// Refuses flags with which a new member could not register.
-pub(super) fn check(options: &Options) -> Result<(), ExitError> {
-    if options.initial_cluster_state == InitialMembership::Existing {
-        return Err(ExitError::new(
-            "discovery URL should not be set when joining existing initial cluster",
-        ));
-    }
-    if endpoints(options).any(str::is_empty) {
-        return Err(ExitError::new("--discovery-endpoints must not contain empty endpoints"));
-    }
-    check_client(tls_flags(options), endpoints(options))
-}
 
 /// The members, in the format of `--initial-cluster`, once all have registered.
 pub(super) fn members(options: &Options, token: &str) -> Result<String, ExitError> {
@@ -38,20 +22,4 @@ pub(super) fn members(options: &Options, token: &str) -> Result<String, ExitErro
     };
     let tls = addresses.into_iter().find_map(|address| address.tls);
     Ok(keel_runtime_tokio::meet(&registry, tls, &logs(options)?.0, id, &me.to_string())?)
-}
-
-fn endpoints(options: &Options) -> impl Iterator<Item = &str> {
-    options.discovery_endpoints.iter().flat_map(|list| list.split(',')).map(str::trim)
-}
-
-/// The flags are those of etcd's client.
-fn tls_flags(options: &Options) -> TlsFlags<'_> {
-    TlsFlags {
-        cert: options.discovery_cert.as_deref(),
-        key: options.discovery_key.as_deref(),
-        cacert: options.discovery_cacert.as_deref(),
-        plain: options.discovery_insecure_transport,
-        blind: options.discovery_insecure_skip_tls_verify,
-        domain: options.discovery_server_name.as_deref(),
-    }
 }

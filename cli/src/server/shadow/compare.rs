@@ -10,7 +10,7 @@ use bytes::Bytes;
 use keel_core::command::Range;
 use keel_core::store::mvcc::record::{self, Fields};
 use keel_core::{Keys, LeaseId, Record, Refusal};
-use keel_tools::connection::Address;
+use keel_host::settings::endpoint::Address;
 use keel_tools::formats::quoted;
 use keel_wire::messages::pb::{etcdserverpb as pb, mvccpb};
 use keel_wire::messages::refusal;

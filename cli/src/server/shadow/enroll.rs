@@ -1,11 +1,11 @@
 //! Adds a shadow to its cluster, after checking that this does no harm.
 
 use super::voters::{RESPONSE_MAX, TIMEOUT, Voter, Voters};
-use crate::server::discovery::has_log;
 use keel_core::membership::shadow::{PROMOTERS, check_voter};
 use keel_core::membership::startup::same_urls;
 use keel_host::tls::go_error_text;
 use keel_host::{Logger, http1};
+use keel_process::parser::discovery::has_log;
 use keel_runtime_tokio::ClientHost;
 use keel_server::Config;
 use keel_tools::exit::ExitError;

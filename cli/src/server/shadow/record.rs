@@ -1,5 +1,6 @@
 //! The record of a trial, in the data directory. Its presence marks the directory as a shadow's.
 
+use keel_process::parser::shadow::{CLOSED, OPEN, has_record};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::shadow::{KeyDifference, ShadowCounts};
 use serde::{Deserialize, Serialize};
@@ -8,10 +9,6 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
-
-const OPEN: &str = "shadow.json";
-/// The record's name after the promotion.
-const CLOSED: &str = "shadow-promoted.json";
 
 /// What a restart must not forget. Times are Unix seconds.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -55,17 +52,7 @@ impl RecordFile {
     }
 
     pub(super) fn exists(&self) -> Result<bool, ExitError> {
-        self.has(OPEN)
-    }
-
-    pub(super) fn is_closed(&self) -> Result<bool, ExitError> {
-        self.has(CLOSED)
-    }
-
-    /// A shadow that missed its record would serve as a member, so an error is not taken for a no.
-    fn has(&self, name: &str) -> Result<bool, ExitError> {
-        let unreadable = |error| format!("cannot read {}: {error}", self.dir.display()).into();
-        self.dir.join(name).try_exists().map_err(unreadable)
+        Ok(has_record(&self.dir, OPEN)?)
     }
 
     pub(super) fn read(&self) -> Result<Option<TrialRecord>, ExitError> {

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use keel_core::View;
 use keel_core::membership::shadow::TrialEvent;
 use keel_core::store::minor;
-use keel_tools::connection::Address;
+use keel_host::settings::endpoint::Address;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::shadow::MemberFigures;
 use tonic::Status;

@@ -1,16 +1,16 @@
 //! The shadow as a client of the voters that `--shadow-of` names.
 
-use crate::server::flags::Options;
-use crate::server::tls::check_client;
 use hyper::Uri;
 use keel_core::membership::shadow::{ClientAccess, VoterFacts};
-use keel_host::text::{decode, invisible_end};
+use keel_host::settings::endpoint::{Address, TlsSettings};
+use keel_host::text::invisible_end;
 use keel_host::tls::go_error_text;
 use keel_host::{Logger, http1};
+use keel_process::parser::Options;
+use keel_process::parser::shadow::{login, tls_flags, voters};
 use keel_runtime_tokio::ClientHost;
 use keel_server::Config;
 use keel_server::links::GrpcConnection;
-use keel_tools::connection::{Address, TlsFlags, TlsSettings};
 use keel_tools::exit::ExitError;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::urls::origin;
@@ -20,8 +20,6 @@ use pb::kv_client::KvClient;
 use pb::maintenance_client::MaintenanceClient;
 use secrecy::{ExposeSecret, SecretString};
 use std::cell::RefCell;
-use std::fs::File;
-use std::io::Read;
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
@@ -31,8 +29,6 @@ use tonic::{Code, Extensions, Request, Response, Status};
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest response, in bytes.
 pub(super) const RESPONSE_MAX: usize = 128 << 20;
-/// More than a password takes in any encoding. The path may name a device by mistake.
-const PASSWORD_FILE_MAX: u64 = 1024;
 
 pub(super) struct Voters {
     pub(super) addresses: Vec<Address>,
@@ -45,17 +41,9 @@ pub(super) struct Voters {
 }
 
 impl Voters {
-    /// Refuses flags with which no voter could be reached.
-    pub(super) fn check(options: &Options) -> Result<(), ExitError> {
-        if endpoints(options).next().is_none() {
-            return Err(options.written.invalid(flag!("shadow-of"), "it names no client URL"));
-        }
-        check_client(tls_flags(options), endpoints(options))
-    }
-
     pub(super) fn of(options: &Options) -> Result<Voters, ExitError> {
         let tls = TlsSettings::of(tls_flags(options))?;
-        let addresses = endpoints(options).map(|it| tls.address(it));
+        let addresses = voters(options).map(|it| tls.address(it));
         let addresses = addresses.collect::<Result<Vec<_>, _>>()?;
         let access = match addresses.iter().any(|it| it.tls.is_some()) {
             false => ClientAccess::Plain,
@@ -85,36 +73,6 @@ impl Voters {
         let origin = origin(&url).parse().map_err(|_| Status::unavailable("invalid URL"))?;
         Ok(Voter { voters: self, host, grpc, origin, url })
     }
-}
-
-fn endpoints(options: &Options) -> impl Iterator<Item = &str> {
-    options.shadow_of.iter().flatten().map(String::as_str)
-}
-
-fn tls_flags(options: &Options) -> TlsFlags<'_> {
-    TlsFlags {
-        cert: options.shadow_cert.as_deref(),
-        key: options.shadow_key.as_deref(),
-        cacert: options.shadow_cacert.as_deref(),
-        plain: true,
-        blind: false,
-        domain: None,
-    }
-}
-
-/// The user at the voters, and the password in its file.
-pub(in crate::server) fn login(
-    options: &Options,
-) -> Result<Option<(String, SecretString)>, ExitError> {
-    let Some(path) = &options.shadow_password_file else { return Ok(None) };
-    let mut content = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(PASSWORD_FILE_MAX).read_to_end(&mut content))
-        .map_err(|error| format!("--shadow-password-file: {path:?}: {error}"))?;
-    let text = decode(&content).exact();
-    let text = text.map_err(|error| format!("--shadow-password-file: {path:?}: {error}"))?;
-    let password = text.trim_end_matches(['\r', '\n']);
-    Ok(Some((options.shadow_user.clone(), password.into())))
 }
 
 /// A connection to one voter, with every call that a shadow makes.

@@ -7,11 +7,12 @@ use clap::Args;
 use jiff::Timestamp;
 use keel_core::archive::{ArchiveSweep, ArchiveTask, CheckpointObject, TaskResult, Timeline};
 use keel_host::Logger;
+use keel_host::settings::duration;
 use keel_tools::archive::timelines::TimelineChoice;
 use keel_tools::decryption::is_key_error;
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::say;
-use keel_tools::{command_line, duration, progress};
+use keel_tools::{command_line, progress};
 use serde_json::json;
 use std::time::Duration;
 

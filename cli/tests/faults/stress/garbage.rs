@@ -4,10 +4,10 @@
 //! The seed is fixed, so that a failure can be reproduced.
 
 use crate::{connect, with_server};
-use keel_cli::server::flags::flags;
-use keel_cli::server::{Invocation, Settings, config};
 use keel_core::basics::Rng;
 use keel_load::http2::{ConnectionEvent, Method};
+use keel_process::parser::flags::flags;
+use keel_process::parser::{Invocation, Settings, config};
 use keel_sim::decoders::{changed, requests};
 use keel_sim::random::Random;
 use keel_testing::calls::Rpc;

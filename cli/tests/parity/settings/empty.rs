@@ -3,7 +3,7 @@
 use crate::choices::{Setting, Values, setting};
 use crate::input::Input;
 use crate::{in_force, judge_each};
-use keel_cli::server::flags::{FlagEffect, GROUPS, Kind};
+use keel_process::parser::flags::{FlagEffect, GROUPS, Kind};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

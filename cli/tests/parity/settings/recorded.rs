@@ -2,7 +2,7 @@
 //! table has what a real etcd said to each line; no server is started here.
 
 use crate::only_keel_refuses;
-use keel_cli::server::{Invocation, Settings, check};
+use keel_process::parser::{Invocation, Settings, check};
 use keel_testing::cannot_run;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::openssl::openssl;
@@ -77,7 +77,7 @@ fn ours(setting: &str, dir: &Path) -> Result<(), ExitError> {
         None => words(&setting),
     };
     match Settings::read(args, environment)? {
-        Invocation::Serve(settings) => check(&settings),
+        Invocation::Serve(settings) => Ok(check(&settings)?),
         other => panic!("{setting} asks for no server: {other:?}"),
     }
 }

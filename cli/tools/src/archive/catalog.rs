@@ -1,7 +1,6 @@
 //! What an archive contains, by the names of its objects.
 
 use super::timelines::parse_timeline;
-use crate::connection::public_servers;
 use crate::exit::ExitError;
 use clap::Args;
 use keel_core::Index;
@@ -9,6 +8,7 @@ use keel_core::archive::{
     ArchiveLabel, CheckpointFolder, CheckpointObject, CheckpointSize, Heartbeat, RunName, Timeline,
     TimelineFork, cluster_folder,
 };
+use keel_host::settings::endpoint::public_servers;
 use keel_storage::ArchiveStore;
 use keel_storage::encryption::Identities;
 use std::collections::BTreeSet;

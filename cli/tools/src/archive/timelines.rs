@@ -13,6 +13,7 @@ use keel_core::archive::{
 use keel_core::membership::startup::{ArchivedCluster, ArchivedSpan};
 use keel_core::storage::wal::LoggedEntry;
 use keel_host::Logger;
+pub use keel_host::settings::moment::parse_timeline;
 use std::cmp::Reverse;
 use std::slice;
 
@@ -22,12 +23,6 @@ const LINES_AHEAD: usize = 8;
 const CLOCK_SKEW: u64 = 5000;
 /// How many other lines are named.
 const NAMED_MAX: usize = 5;
-
-/// Parses the name of a line.
-pub fn parse_timeline(text: &str) -> Result<Timeline, String> {
-    Timeline::parse(&text.trim().to_ascii_lowercase())
-        .ok_or_else(|| String::from("see `etcdutl archive status` for the timelines"))
-}
 
 /// From when to when a line goes, by its names.
 struct TimelineSpan {

@@ -1,9 +1,9 @@
 //! Secrets that stand where a path or an address belongs. Messages and logs would show them, so the line is refused first.
 
 use super::find::Found;
-use crate::connection::refuse_credentials;
 use crate::exit::ExitError;
 use clap::ArgMatches;
+use keel_host::settings::endpoint::refuse_credentials;
 
 /// Signs of a private key: its label in PEM, and the start of PEM in base64, as a kubeconfig has it.
 const KEY_SIGNS: [&str; 2] = ["PRIVATE KEY-----", "LS0tLS1CRUdJTi"];

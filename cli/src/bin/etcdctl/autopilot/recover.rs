@@ -9,7 +9,7 @@ use crate::global::Global;
 use crate::output::OutputFormat;
 use clap::Args;
 use hyper::{Method, StatusCode};
-use keel_tools::connection::TlsFlags;
+use keel_host::settings::endpoint::TlsFlags;
 use keel_tools::exit::ExitError;
 use keel_tools::stdout::print;
 use keel_wire::messages::autopilot::{
