@@ -1,4 +1,4 @@
-//! Other builds of keel, by `cargo install` from a git repository.
+//! Other builds of keel: the last release, and `cargo install` from a git repository.
 
 use crate::tool::{Tool, ToolOutput};
 use crate::{command, files, kept_files, ours};
@@ -26,25 +26,65 @@ pub fn released_server() -> PathBuf {
     let root = kept_files().join(format!("keel-{LAST_RELEASE}"));
     let (_turn, server) = (lock(&root), root.join("bin/etcd"));
     if !server.exists() {
-        install(workspace(), &root, &["--locked", "--bin=etcd", "--rev", LAST_RELEASE]);
+        files::create_dir_all(root.join("bin"));
+        build_last_release(&server);
     }
     server
 }
 
+/// Compiles little more than the release's own crates, since its dependencies get the versions and the features that
+/// they have in the build of the tests.
+fn build_last_release(server: &Path) {
+    let source = files::temp_dir();
+    let archive =
+        ["archive", "--output", &format!("{}/source.tar", source.path().display()), LAST_RELEASE];
+    Tool::new("git").in_dir(workspace()).ok(&archive);
+    Tool::new("tar").in_dir(source.path()).ok("-xf source.tar");
+    let profile = profile_flags(source.path(), &[]);
+    files::write(source.path().join("Cargo.lock"), files::read(workspace().join("Cargo.lock")));
+
+    let target = SharedTarget::take();
+    let mut build = target.cargo(source.path(), "build");
+    // With an example among the targets, cargo also counts the features that tests ask for.
+    build.args(["--workspace", "--bin=etcd", "--example=failover"]);
+    ToolOutput::of(build.args(profile)).ok();
+    files::rename(target.dir.join(profile_folder()).join("etcd"), server);
+}
+
 /// Runs `cargo install` with these flags, which puts the programs into `bin` below `root`.
 pub fn install(repository: &Path, root: &Path, flags: &[&str]) {
-    let (target, built) = (kept_files().join("install/target"), ours().with_file_name(""));
-    let folder = built.file_name().and_then(|name| name.to_str()).expect("it names a profile");
-    let _turn = lock(&target);
-    copy_built_dependencies(&built, &target.join(folder));
-    forget_own_crates(&target.join(folder));
+    let target = SharedTarget::take();
     // Cargo looks for its configuration above the directory in which it runs.
-    let (mut install, outside) = (command("nice"), files::temp_dir());
-    install.current_dir(&outside).args(["-n", "19", env!("CARGO"), "install", "keel-cli"]);
-    install.arg(format!("--git=file://{}", repository.display())).args(flags);
-    install.arg("--root").arg(root).arg("--target-dir").arg(&target);
-    hide_own_package(&mut install);
-    ToolOutput::of(install.env("CARGO_INCREMENTAL", "0").args(profile_flags(folder))).ok();
+    let outside = files::temp_dir();
+    let mut install = target.cargo(outside.path(), "install");
+    install.arg("keel-cli").arg(format!("--git=file://{}", repository.display())).args(flags);
+    install.arg("--root").arg(root);
+    ToolOutput::of(install.args(profile_flags(workspace(), &COMPILED_AGAIN))).ok();
+}
+
+/// The target directory of these builds, which has the tests' dependencies and none of our crates.
+struct SharedTarget {
+    dir: PathBuf,
+    _turn: File,
+}
+
+impl SharedTarget {
+    fn take() -> SharedTarget {
+        let dir = kept_files().join("install/target");
+        let turn = lock(&dir);
+        let built = dir.join(profile_folder());
+        copy_built_dependencies(&ours().with_file_name(""), &built);
+        forget_own_crates(&built);
+        SharedTarget { dir, _turn: turn }
+    }
+
+    fn cargo(&self, current_dir: &Path, verb: &str) -> Command {
+        let mut cargo = command("nice");
+        cargo.current_dir(current_dir).args(["-n", "19", env!("CARGO"), verb]);
+        cargo.arg("--target-dir").arg(&self.dir).env("CARGO_INCREMENTAL", "0");
+        hide_own_package(&mut cargo);
+        cargo
+    }
 }
 
 /// Cargo describes a test's package in variables. The build script of `ring` watches those, so `ring` and all that needs
@@ -66,15 +106,22 @@ pub fn lock(dir: &Path) -> File {
     turn
 }
 
-/// The dependencies get the profile of the tests, in which most are built already. The largest of the others, and our
-/// crates, compile several times faster without optimisation.
-fn profile_flags(folder: &str) -> Vec<String> {
-    let profile = if folder == "debug" { "dev" } else { folder };
-    let packages = files::read_to_string(workspace().join("Cargo.lock"));
+/// The folder of the profile in which the tests were built.
+fn profile_folder() -> String {
+    let built = ours().with_file_name("");
+    built.file_name().and_then(|name| name.to_str()).expect("it names a profile").to_owned()
+}
+
+/// The dependencies get the profile of the tests, in which most are built already. Our crates in a checkout, and the
+/// `others`, compile several times faster without optimisation.
+fn profile_flags(checkout: &Path, others: &[&str]) -> Vec<String> {
+    let folder = profile_folder();
+    let profile = if folder == "debug" { "dev" } else { &folder };
+    let packages = files::read_to_string(checkout.join("Cargo.lock"));
     let names =
         packages.lines().filter_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'));
     let unoptimised = names
-        .filter(|name| name.starts_with("keel-") || COMPILED_AGAIN.contains(name))
+        .filter(|name| name.starts_with("keel-") || others.contains(name))
         .map(|name| format!("--config=profile.{profile}.package.{name}.opt-level=0"));
     unoptimised.chain([format!("--profile={profile}")]).collect()
 }
