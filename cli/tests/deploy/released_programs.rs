@@ -93,25 +93,49 @@ const PROGRAMS: [(Source, &[&str]); 7] = [
     ),
 ];
 
+/// Their dependencies are checked once, with the features that any of them asks for.
 #[test]
 fn the_programs_of_the_last_manual_compile() {
+    check(&["--workspace"]);
+}
+
+/// Cargo then gives the dependencies only the features that this one program asks for.
+#[test]
+fn each_program_of_the_last_manual_compiles_alone() {
+    for (nth, (source, _)) in PROGRAMS.iter().enumerate() {
+        println!("checking {source:?}");
+        check(&["--package", &crate_name(nth)]);
+    }
+}
+
+/// Checks the selected crates of a workspace that has one for each program.
+fn check(selection: &[&str]) {
     let target = super::dependents().join("target");
     let _turn = lock(&target);
     let keel = workspace().to_str().expect("the path is text");
-    for (source, dependencies) in PROGRAMS {
-        let outside = temp_dir();
+    let outside = temp_dir();
+    let manifest =
+        "[workspace]\nresolver = '3'\nmembers = ['program-*']\n[profile.dev]\ndebug = false\n";
+    files::write(outside.path().join("Cargo.toml"), manifest);
+    files::write(outside.path().join("Cargo.lock"), files::read(workspace().join("Cargo.lock")));
+    for (nth, (source, dependencies)) in PROGRAMS.into_iter().enumerate() {
+        let name = crate_name(nth);
         let dependencies = dependencies.join("\n").replace("KEEL", keel);
-        let manifest = "[package]\nname = 'user'\nedition = '2024'\n[[bin]]\nname = 'user'\npath = 'main.rs'\n\
-                        [profile.dev]\ndebug = false\n[dependencies]\n";
-        files::write(outside.path().join("Cargo.toml"), format!("{manifest}{dependencies}\n"));
-        files::write(
-            outside.path().join("Cargo.lock"),
-            files::read(workspace().join("Cargo.lock")),
+        let manifest = format!(
+            "[package]\nname = '{name}'\nedition = '2024'\n[dependencies]\n{dependencies}\n"
         );
-        files::write(outside.path().join("main.rs"), source.text());
-        println!("checking {source:?}");
-        super::cargo_outside(outside.path(), &target, &["check", "--all-targets"]);
+        let folder = outside.path().join(name);
+        files::create_dir_all(folder.join("src"));
+        files::write(folder.join("Cargo.toml"), manifest);
+        files::write(folder.join("src/main.rs"), source.text());
     }
+    let args = [&["check", "--all-targets", "--keep-going"], selection].concat();
+    super::cargo_outside(outside.path(), &target, &args);
+}
+
+/// The crate of the program at this index of [`PROGRAMS`].
+fn crate_name(nth: usize) -> String {
+    format!("program-{nth}")
 }
 
 /// So the next release cannot add a snippet that nothing compiles.
