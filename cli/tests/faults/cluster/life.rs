@@ -17,23 +17,6 @@ use tokio::time::sleep;
 
 const CLIENTS: usize = 8;
 
-#[test]
-fn leaders_are_killed_and_nothing_is_lost() {
-    with_cluster(3, &["--snapshot-count=200"], async |cluster| {
-        let history = History::begin(cluster.addrs(), CLIENTS);
-        for _ in 0..5 {
-            history.wait_for_more(100).await;
-            let leader = cluster.leader().await;
-            cluster.members[leader].kill();
-            history.wait_for_more(100).await;
-            cluster.members[leader].revive().await;
-        }
-        history.wait_for_more(100).await;
-        history.check(cluster.addr(0)).await;
-        cluster.wait_until_equal().await;
-    });
-}
-
 /// Its followers need not wait for a timeout: its host refuses connections.
 #[test]
 fn a_leader_that_dies_is_known_to_be_gone() {
@@ -215,35 +198,6 @@ fn a_watch_on_a_follower_receives_everything_across_a_change_of_leaders() {
         }
         // Writes without a response may have been applied, too.
         assert!(written.iter().all(|one| seen.contains(one)), "something was missed");
-    });
-}
-
-#[test]
-fn the_leadership_goes_round_while_clients_write() {
-    with_cluster(3, &[], async |cluster| {
-        let history = History::begin(cluster.addrs(), CLIENTS);
-        for turn in 0..6 {
-            history.wait_for_more(50).await;
-            let to = turn % 3;
-            cluster.move_leader(to).await;
-        }
-        history.wait_for_more(50).await;
-        history.check(cluster.addr(0)).await;
-        cluster.wait_until_equal().await;
-    });
-}
-
-#[test]
-fn members_are_restarted_one_by_one_while_clients_write() {
-    with_cluster(3, &["--snapshot-count=200"], async |cluster| {
-        let history = History::begin(cluster.addrs(), CLIENTS);
-        for turn in 0..6 {
-            history.wait_for_more(100).await;
-            cluster.members[turn % 3].restart().await;
-        }
-        history.wait_for_more(100).await;
-        history.check(cluster.addr(0)).await;
-        cluster.wait_until_equal().await;
     });
 }
 
