@@ -23,7 +23,7 @@ import (
 )
 
 var (
-	rowNames    = flag.String("rows", "put,put-1,put-large,txn,range", "also put-20, range-1 and kubernetes; keel-bench runs neighbour, failover, large, join and join-busy")
+	rowNames    = flag.String("rows", "put,put-1,put-large,txn,range", "also put-20, range-1 and kubernetes")
 	rounds      = flag.Int("rounds", 3, "turns of each server")
 	turn        = flag.Duration("turn", 3*time.Second, "length of a turn; kubernetes makes 10,000 writes for each second")
 	pace        = flag.Int("pace", 0, "writes a second in kubernetes; 0 is as fast as possible")
@@ -33,7 +33,6 @@ var (
 	printsJSON  = flag.Bool("json", false, "print a line of JSON for each figure of each turn, and no table")
 	members     = flag.Int("members", 1, "members of each cluster")
 	serverCores = flag.String("server-cores", "0", "in the format of taskset; pin this program to others")
-	megabytes   = flag.Int("megabytes", 900, "size of the store in join")
 )
 
 // The least number of calls behind a p99.
@@ -58,7 +57,7 @@ var rows = map[string]func(*cluster) []figure{
 func main() {
 	flag.Parse()
 	selected := strings.Split(*rowNames, ",")
-	isUnknown := func(row string) bool { return rows[row] == nil && movedRows[row] == "" }
+	isUnknown := func(row string) bool { return rows[row] == nil }
 	if flag.NArg() == 0 || *rounds < 1 || slices.ContainsFunc(selected, isUnknown) {
 		flag.Usage()
 		log.Fatal("name the servers, known rows and at least one round")
@@ -71,13 +70,7 @@ func main() {
 		}
 		names, commands = append(names, name), append(commands, command)
 	}
-	for _, row := range selected {
-		if rows[row] == nil {
-			runMoved(row, names, commands)
-		}
-	}
-	selected = slices.DeleteFunc(selected, func(row string) bool { return rows[row] == nil })
-	if !*printsJSON && len(selected) > 0 {
+	if !*printsJSON {
 		fmt.Printf("| row | figure | %s |\n|---|---|%s\n", strings.Join(names, " | "), strings.Repeat("---|", len(names)))
 	}
 	for _, row := range selected {
