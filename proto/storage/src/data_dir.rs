@@ -21,9 +21,7 @@ mod start_times;
 mod tests;
 pub(crate) mod volume;
 
-#[cfg(unix)]
-pub(crate) use layout::segments_in;
-pub(crate) use layout::{Layout, LayoutError};
+pub(crate) use layout::{Layout, LayoutError, segment_name, segments_in};
 #[cfg(unix)]
 pub use server::LockWait;
 #[cfg(unix)]

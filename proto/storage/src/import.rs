@@ -2,12 +2,13 @@
 
 use crate::data_dir::change::{DirChange, make_all};
 use crate::data_dir::failed_start::remove_blank_database;
-use crate::data_dir::volume::{copies_home, exists, finish_move, rename};
+use crate::data_dir::volume::{copies_home, finish_move};
 use crate::data_dir::{
     Layout, LockWait, MEMBER_DIR, lock_for_server, log_waiting_once, segments_in, stand_ins,
     sync_dir,
 };
 use crate::etcd_dir::{EtcdDir, import_failure, list_dir};
+use crate::upgrade::staged_import;
 use keel_core::rollback::EtcdFile;
 use keel_host::disk::DiskFailure;
 use keel_host::{Failure, Logger};
@@ -31,7 +32,7 @@ pub fn claim_etcd_files(
         stand_ins::repair_database(dir, logs)?;
     }
     let is_unclaimed = || etcds.is_there() && !etcds.path_of(EtcdFile::Marker).exists();
-    end_legacy_import(dir, logs.filter(|_| is_unclaimed()))?;
+    staged_import::end(dir, logs.filter(|_| is_unclaimed()))?;
     wait_for_etcd(&etcds, dir, wait, logger)?;
     remove_blank_database(dir, logs)?;
     if !is_unclaimed() {
@@ -52,20 +53,6 @@ pub fn claim_etcd_files(
     // A start would take a log without its database for an empty directory.
     let database = etcds.database_path();
     database.metadata().map(drop).map_err(|error| import_failure("open", &database, &error))
-}
-
-/// Completes or drops an import that a version up to 0.2.0 was building in `import.tmp`, and in `logs`.
-fn end_legacy_import(dir: &Path, logs: Option<&Path>) -> Result<(), Failure> {
-    let (member, staging) = (dir.join(MEMBER_DIR), dir.join("import.tmp"));
-    if !exists(&staging)? {
-        return Ok(());
-    }
-    if exists(&staging.join("done"))? && !exists(&member)? {
-        rename(&staging.join(MEMBER_DIR), &member)?;
-    } else if let Some(logs) = logs {
-        segments_in(logs)?.into_iter().try_for_each(|(_, path)| DirChange::Remove(path).make())?;
-    }
-    fs::remove_dir_all(&staging).map_err(|error| import_failure("remove", &staging, &error))
 }
 
 /// Waits until the etcd that uses these files has exited: it may be stopping.

@@ -24,6 +24,7 @@ mod new_data_dir;
 pub mod object_storage;
 pub mod offline;
 pub mod portable;
+mod upgrade;
 
 // Imported only to enable a feature of the crate, which `keel-core` must not ask for itself.
 use crc32fast as _;

@@ -1,18 +1,18 @@
-//! Whether the files of a data directory belong together, and how it gets to data format 2.
+//! Whether the files of a data directory belong together, and the stages in which it comes to hold a member.
 //!
 //! ```text
 //!   a new member   `new`        ─► stand-ins ─► the log's id ─► the first segment    ─► `used`
-//!   format 1       `upgrading`  ─► stand-ins ─► the log's id ─► segments are renamed ─► `used`
 //!   a tool         `restoring`  ─► stand-ins ─► log and checkpoint ─► the log's id   ─► `used`
 //! ```
 //!
-//! Each step is durable before the next one, and a start goes on from any of them. The stand-ins precede
-//! the segments' new names: they stop released versions, which would see no log and begin a new store.
+//! Each step is durable before the next one, and a start goes on from any of them. [`format_1`] has the way of an
+//! older directory.
 
 use super::change::{DirChange, make_all};
 use super::identity::{DirIdentity, DirStage, IDENTITY_FILE, IdentityError};
 use super::{LOG_DIR, MEMBER_DIR, STATE_DIR, stand_ins};
 use crate::EtcdDir;
+use crate::upgrade::format_1;
 use keel_core::rollback::EtcdFile;
 use keel_core::storage::disk::File;
 use keel_host::Failure;
@@ -113,14 +113,14 @@ impl Layout<'_> {
         let log = read_identity(&logs)?;
         let log_id = log.as_ref().filter(|log| log.stage != DirStage::Restoring).map(|log| log.id);
         let segments = segments_in(&logs).map_err(LayoutError::Unreadable)?;
-        let of_format_1 = segments.iter().filter(|(file, path)| !is_named(*file, path)).count();
+        let of_format_1 = segments.iter().filter(|segment| format_1::has_old_name(segment)).count();
         let is_all_format_1 = log_id.is_none() && of_format_1 == segments.len();
         let Some(state) = state else {
             let was_used = stand_ins::any_in(self.dir) || self.logs.is_none() && log_id.is_some();
             if was_used {
                 return Err(LayoutError::StateMissing(dir));
             }
-            let has_guard = stand_ins::has_guard_of_format_1(self.dir);
+            let has_guard = format_1::guard_in(self.dir).is_some();
             // Every version creates the state's directory before the first segment.
             let may_have_log = has_guard || self.state_home().is_dir() || logs.starts_with(&dir);
             return match segments.is_empty() {
@@ -225,7 +225,7 @@ impl Layout<'_> {
             );
             changes.extend(copies.into_iter().map(|(_, path)| DirChange::Remove(path)));
             for (file, from) in originals.iter().cloned() {
-                changes.push(DirChange::Copy { from, to: logs.join(file_name(file)) });
+                changes.push(DirChange::Copy { from, to: logs.join(segment_name(file)) });
             }
             let state = DirIdentity { log_dir: Some(absolute(logs)), ..state };
             changes.extend(state.write(&self.state_home()));
@@ -245,7 +245,7 @@ impl Layout<'_> {
     pub(crate) fn may_own_log(self) -> bool {
         let log = DirIdentity::read(&self.log_home()).ok().flatten();
         let is_alike = |state: DirIdentity| log.is_none_or(|log| log.resembles(&state));
-        !self.has_format_1() && self.identity().is_some_and(is_alike)
+        !format_1::is_in(self) && self.identity().is_some_and(is_alike)
     }
 
     /// The path from `member` to a separate directory of the log, if renaming `member` takes that along.
@@ -260,9 +260,9 @@ impl Layout<'_> {
         below_member(absolute(logs)).or_else(|| below_member(fs::canonicalize(logs).ok()?))
     }
 
-    /// Brings a directory that has passed the [`check`](Layout::check) to format 2, unless it is new.
+    /// Makes the changes that a directory still needs after its [`check`](Layout::check), unless it is new.
     /// Returns whether it holds a member.
-    pub(crate) fn upgrade(self) -> Result<bool, DiskFailure> {
+    pub(crate) fn resume(self) -> Result<bool, DiskFailure> {
         if segments_in(&self.log_home())?.is_empty() {
             return Ok(false);
         }
@@ -270,12 +270,6 @@ impl Layout<'_> {
         let made = make_all(&self.completion(DirStage::Upgrading)?);
         // The member can run without a stand-in that was removed, and must on a full disk.
         if was_complete { Ok(true) } else { made.map(|()| true) }
-    }
-
-    /// Whether a segment has its name of format 1.
-    pub(crate) fn has_format_1(self) -> bool {
-        let segments = segments_in(&self.log_home()).unwrap_or_default();
-        segments.iter().any(|(file, path)| !is_named(*file, path))
     }
 
     /// Prepares a new directory for its first segment.
@@ -350,11 +344,7 @@ impl Layout<'_> {
     /// All changes that a directory with a log still needs.
     pub(super) fn completion(self, stage: DirStage) -> Result<Vec<DirChange>, DiskFailure> {
         let (identity, mut changes) = self.preparation(stage);
-        for (file, from) in segments_in(&self.log_home())? {
-            if !is_named(file, &from) {
-                changes.push(DirChange::Rename { to: from.with_file_name(file_name(file)), from });
-            }
-        }
+        changes.extend(format_1::renames(segments_in(&self.log_home())?));
         let log_dir = self.logs.map(absolute);
         let used = DirIdentity { log_dir, ..DirIdentity::used(identity.id) };
         if used != identity {
@@ -413,12 +403,8 @@ pub(crate) fn segments_in(logs: &Path) -> Result<Vec<(File, PathBuf)>, DiskFailu
     Ok(found)
 }
 
-/// Whether a file has its name of format 2.
-fn is_named(file: File, path: &Path) -> bool {
-    path.ends_with(file_name(file))
-}
-
-fn file_name(file: File) -> String {
+/// A segment's name inside the directory of the log.
+pub(crate) fn segment_name(file: File) -> String {
     file.name().rsplit('/').next().unwrap_or_default().to_owned()
 }
 

@@ -9,6 +9,7 @@ use super::change::make_all;
 use super::failed_start::FailedStartTrace;
 use super::lock_file::LockFile;
 use super::{DataDir, lock_failure, lock_record, lock_with_retries, open, tried};
+use crate::upgrade::format_1;
 use keel_host::{Failure, Logger};
 use rustix::fs::{FlockOperation, fcntl_lock, flock};
 use rustix::io::Errno;
@@ -110,11 +111,8 @@ impl DataDir {
         }
         match self.layout().check() {
             Err(error) if !error.is_damage() => return Err(error.into()),
-            Ok(()) if self.layout().has_format_1() => logger.warn(
-                "converting the data directory to format 2, which earlier versions cannot open",
-                &[("data-dir", self.path().display().to_string().into())],
-            ),
-            _ => {}
+            Ok(()) => format_1::announce(self.layout(), logger),
+            Err(_) => {}
         }
         Ok(())
     }

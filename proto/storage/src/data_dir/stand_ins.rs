@@ -10,6 +10,7 @@
 use super::change::{DirChange, make_all};
 use super::volume::exists;
 use super::{Layout, MEMBER_DIR};
+use crate::upgrade::format_1;
 use keel_host::disk::DiskFailure;
 use std::fs;
 use std::io::{self, Read, Write};
@@ -64,20 +65,13 @@ pub(super) fn has_database(dir: &Path) -> bool {
     is_stand_in_file(&dir.join(MEMBER_DIR).join("snap/db"))
 }
 
-/// Whether a data directory has the file that stops etcd in data format 1.
-pub(super) fn has_guard_of_format_1(dir: &Path) -> bool {
-    dir.join(MEMBER_DIR).join("snap").is_file()
-}
-
 /// The changes that add those which a data directory and a separate directory of its log lack. The log's comes first:
 /// in data format 1 `member/snap` is a file that stops etcd, and that has to go.
 pub(super) fn missing_in(dir: &Path, logs: Option<&Path>) -> Vec<DirChange> {
     let member = dir.join(MEMBER_DIR);
     let (wal, snap) = (member.join("wal"), member.join("snap"));
     let mut changes = missing(logs.unwrap_or(&wal), WAL_STAND_IN);
-    if has_guard_of_format_1(dir) {
-        changes.push(DirChange::Remove(snap.clone()));
-    }
+    changes.extend(format_1::guard_in(dir).map(DirChange::Remove));
     changes.extend(missing(&snap, "db"));
     changes
 }

@@ -10,9 +10,9 @@ use super::presence::ExpectedFiles;
 use super::recycled::{RecycledSegments, RemovedSegment};
 use super::removed::UnlinkedFiles;
 use crate::data_dir::{DataDir, LOG_DIR, MEMBER_DIR, STATE_DIR, sync_dir, volume};
-use crate::offline::StoppedDataDir;
 use crate::portable::private_file;
 use crate::tuning;
+use crate::upgrade::format_1;
 use bytes::Bytes;
 use keel_core::limits::PAGE;
 use keel_core::storage::disk::{DiskOp, File, Lane};
@@ -103,22 +103,18 @@ impl Files {
         };
         if files.check().is_ok() {
             files.dir.create_member_dirs()?;
-            if files.dir.layout().upgrade()? {
+            if files.dir.layout().resume()? {
                 files.begin_use()?;
             }
         }
         Ok(files)
     }
 
-    /// Checks that the files belong together. In format 1 only their contents tell that, so they are
-    /// recovered once before the conversion gives state and log the same id.
+    /// Checks that the files belong together.
     pub(super) fn check(&self) -> Result<(), Failure> {
         let layout = self.dir.layout();
         layout.check()?;
-        if layout.has_format_1() {
-            StoppedDataDir::list(layout, Vec::new())?.recover_from_any_checkpoint()?;
-        }
-        Ok(())
+        format_1::verify(layout)
     }
 
     /// From now on the directories and their identity have to stay.
