@@ -363,9 +363,6 @@ mutants! {
     CompactionStallsHub: "A hub goes through all its watches after a compaction without a pause.",
     SearchesAtOnce: "A checkpoint looks for its changes among all chunks in one step.",
 
-    // The archive's format.
-    CompressesBesideOlderMember: "The archive is compressed although a member cannot read that.",
-
     // Rollback mode.
     EtcdLogKeepsLogins: "A login reaches etcd's log as it is, so a replay issues its token again.",
 }

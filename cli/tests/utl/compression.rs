@@ -1,30 +1,16 @@
 //! Compressed archives: they are small, stay readable, and a damaged object is refused within bounds.
 
 use crate::archive::{
-    archive_url, archived_cluster, assert_intact, damage, first_piece, name_of, objects, runs,
-    unpack, wait_for_revision,
+    archive_url, assert_intact, damage, first_piece, name_of, objects, runs, unpack,
+    wait_for_revision,
 };
 use crate::encryption::keygen;
-use crate::with_dir;
-use keel_core::archive::{ArchiveFormat, COMPRESSED_RUN_HEADER, DECOMPRESSED_BYTES_MAX, Heartbeat};
+use keel_core::archive::{COMPRESSED_RUN_HEADER, DECOMPRESSED_BYTES_MAX};
 use keel_storage::compression::{compress, decompress};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::server::Server;
 use keel_testing::tool::etcdutl;
-use keel_testing::wait::until;
 use keel_testing::{assert_contains, ours};
-
-#[test]
-fn members_agree_to_compress_without_a_flag() {
-    with_dir(async |dir| {
-        let _cluster = archived_cluster(dir, 3).await;
-        let is_compressed = async || {
-            let mut all = objects(dir).into_iter().filter_map(|it| Heartbeat::parse(name_of(&it)));
-            all.any(|heartbeat| heartbeat.format() == ArchiveFormat::Compressed)
-        };
-        until("a heartbeat is of format 2", is_compressed).await;
-    });
-}
 
 #[test]
 fn objects_are_compressed_before_they_are_encrypted() {

@@ -1,14 +1,9 @@
 //! When an archive is compressed.
 //!
-//! Format 2 has the names of format 1, and may hold compressed log objects and pieces. Versions up to 0.3.0
-//! cannot read those, and their writers would take a compressed log object for a truncated one. Three rules
-//! keep an archive usable for them:
-//!
-//! 1. A writer compresses only after every member has said that it reads format 2.
-//! 2. No log object is compressed while the newest heartbeat is of format 1. A heartbeat of format 2 makes
-//!    an older writer take a checkpoint, and so it checks none of the objects before that.
-//! 3. When an older member appears, the writer stops compressing and takes a checkpoint. From that one on, the
-//!    timeline is of format 1 again.
+//! Format 2 has the names of format 1, and may hold compressed log objects and pieces. Each writer has one format, and
+//! members with different settings take turns in one timeline. A writer of format 1 judges a log object by its size, and
+//! would take a compressed one for a truncated one. So no log object is compressed while the newest heartbeat is of
+//! format 1. A heartbeat of format 2 makes such a writer take a checkpoint, and it checks none of the objects before that.
 
 use super::heartbeat::Heartbeat;
 use super::log_object::COMPRESSED_RUN_HEADER;
@@ -33,97 +28,36 @@ pub enum ArchiveFormat {
     Compressed = 2,
 }
 
-/// What the members of a cluster allow its writer to do.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct FormatSupport {
-    compress: Compress,
-    /// The newest format that all members read; `None` if that depends on one that has not been heard from.
-    common: Option<ArchiveFormat>,
-}
-
-impl FormatSupport {
-    /// For a driver that has no compressor.
-    pub(super) const PLAIN: FormatSupport =
-        FormatSupport { compress: |_, _| None, common: Some(ArchiveFormat::Plain) };
-
-    pub(super) fn new(compress: Compress, peers: &[Option<ArchiveFormat>]) -> FormatSupport {
-        let has_older = peers.contains(&Some(ArchiveFormat::Plain));
-        let common = match has_older && !mutant!(CompressesBesideOlderMember) {
-            true => Some(ArchiveFormat::Plain),
-            false => (!peers.contains(&None)).then_some(ArchiveFormat::Compressed),
-        };
-        FormatSupport { compress, common }
-    }
-}
-
 /// The format of a timeline, as its writer tracks it.
 #[derive(Debug)]
 pub(super) struct TimelineFormat {
-    compress: Compress,
-    /// The format of new objects.
-    current: ArchiveFormat,
-    /// The newest format that was current since the last snapshot was taken.
-    since_snapshot: ArchiveFormat,
-    /// The same for the last complete checkpoint. A restore of the newest point needs this format.
-    since_checkpoint: ArchiveFormat,
-    /// Whether the newest heartbeat, or one that is on its way, may be of format 1.
+    compress: Option<Compress>,
+    /// Whether the newest heartbeat is of format 1.
     has_plain_heartbeat: bool,
 }
 
 impl TimelineFormat {
-    /// While a member has not been heard from, a timeline keeps the format of its newest heartbeat.
-    pub(super) fn new(support: FormatSupport, newest: Option<Heartbeat>) -> TimelineFormat {
+    pub(super) fn new(compress: Option<Compress>, newest: Option<Heartbeat>) -> TimelineFormat {
         let stored = newest.map(|heartbeat| heartbeat.format());
-        let current = support.common.or(stored).unwrap_or(ArchiveFormat::Plain);
-        TimelineFormat {
-            compress: support.compress,
-            current,
-            since_snapshot: current,
-            since_checkpoint: current,
-            has_plain_heartbeat: [stored, Some(current)].contains(&Some(ArchiveFormat::Plain)),
-        }
+        TimelineFormat { compress, has_plain_heartbeat: stored == Some(ArchiveFormat::Plain) }
     }
 
-    /// The last writer's heartbeat as this one reads it. A writer of format 1 reads it as older versions do, so
-    /// it never relies on a checkpoint of format 2.
+    /// The format of this writer's checkpoints and heartbeats.
+    pub(super) fn written(&self) -> ArchiveFormat {
+        if self.compress.is_some() { ArchiveFormat::Compressed } else { ArchiveFormat::Plain }
+    }
+
+    /// The last writer's heartbeat as this one reads it. A writer of format 1 leaves it masked, so it never relies on a
+    /// checkpoint of format 2.
     pub(super) fn inherit(&self, heartbeat: Heartbeat) -> Heartbeat {
-        match self.current {
+        match self.written() {
             ArchiveFormat::Plain => heartbeat,
             ArchiveFormat::Compressed => heartbeat.unmasked(),
         }
     }
 
-    pub(super) fn set_support(&mut self, support: FormatSupport) {
-        self.compress = support.compress;
-        self.current = support.common.unwrap_or(self.current);
-        self.since_snapshot = self.since_snapshot.max(self.current);
-        self.since_checkpoint = self.since_checkpoint.max(self.current);
-    }
-
-    pub(super) fn on_snapshot(&mut self) {
-        self.since_snapshot = self.current;
-    }
-
-    pub(super) fn on_checkpoint(&mut self) {
-        self.since_checkpoint = self.since_snapshot;
-        self.has_plain_heartbeat |= self.since_checkpoint == ArchiveFormat::Plain;
-    }
-
     pub(super) fn on_heartbeat(&mut self, heartbeat: &Heartbeat) {
         self.has_plain_heartbeat = heartbeat.format() == ArchiveFormat::Plain;
-    }
-
-    /// Whether a member cannot restore the newest point until there is another checkpoint.
-    pub(super) fn needs_checkpoint(&self) -> bool {
-        self.since_checkpoint > self.current
-    }
-
-    pub(super) fn of_manifest(&self) -> ArchiveFormat {
-        self.since_snapshot
-    }
-
-    pub(super) fn of_heartbeat(&self) -> ArchiveFormat {
-        self.since_checkpoint
     }
 
     /// A log object as it is sent to the store.
@@ -137,11 +71,11 @@ impl TimelineFormat {
     }
 
     fn pack(&self, header: &[u8], plain: Bytes) -> Bytes {
-        if self.current == ArchiveFormat::Plain || plain.len() > DECOMPRESSED_BYTES_MAX {
+        let Some(compress) = self.compress.filter(|_| plain.len() <= DECOMPRESSED_BYTES_MAX) else {
             return plain;
-        }
+        };
         let room = plain.len().saturating_sub(plain.len().div_ceil(SAVED_FRACTION) + header.len());
-        let Some(frame) = (self.compress)(&plain, room) else { return plain };
+        let Some(frame) = compress(&plain, room) else { return plain };
         // The copy below must not add to the peak of memory.
         drop(plain);
         [header, &frame].concat().into()

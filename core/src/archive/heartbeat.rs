@@ -2,10 +2,9 @@
 //! moment. They tell a cluster in which nobody writes from one that is no longer archived, and they
 //! spare the next writer a long listing.
 //!
-//! A heartbeat of format 2 must stay a heartbeat to versions 0.2.0 and 0.3.0, which number, delete and monitor it.
-//! But their writers must not check its objects. So it is **masked**: it names an empty checkpoint beyond
-//! every entry, and at least one run after that. Such a writer finds nothing missing, cannot confirm the count of
-//! runs either, and takes a checkpoint of its own.
+//! A writer that does not compress must not check the objects behind a heartbeat of format 2. So such a heartbeat
+//! is **masked**: it names an empty checkpoint beyond every entry, and at least one run after that. The writer finds
+//! nothing missing, cannot confirm the count of runs either, and takes a checkpoint of its own.
 //!
 //! Versions 0.4.0 to 0.6.0 archive logins with their tokens, and their tools would take such a run and its duplicate
 //! without them for a fork. They add one run to the count, and this version adds two. So neither confirms the other's
@@ -18,7 +17,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
-/// The bit that a masked heartbeat sets in its checkpoint's index. Older versions parse no higher one.
+/// The bit that a masked heartbeat sets in its checkpoint's index.
 const INDEX_MASK: u64 = 1 << 62;
 /// What a masked heartbeat adds to its count of runs.
 const RUNS_MASK: u64 = 2;

@@ -42,7 +42,6 @@ mod verifier;
 
 #[allow(deprecated, reason = "programs that use it are told")]
 pub use compat::{ArchiveLine, LineFork, LineSurvey};
-#[doc(hidden)]
 pub use format::{ArchiveFormat, Compress, DECOMPRESSED_BYTES_MAX};
 pub use heartbeat::{Heartbeat, RunTally, StoredCheckpoint};
 pub(crate) use labels::digest;

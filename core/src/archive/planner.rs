@@ -1,7 +1,7 @@
 //! The plan of an archive: which member writes, which line it continues, and what the others do
 //! meanwhile. They read the heartbeats, and add the entries that only they have.
 
-use super::format::{ArchiveFormat, Compress, FormatSupport};
+use super::format::Compress;
 use super::heartbeat::Heartbeat;
 use super::names::{Timeline, cluster_folder};
 use super::requests::{Answer, Requests};
@@ -24,7 +24,7 @@ use core::time::Duration;
 const PERIOD: u32 = 6;
 
 /// How an archive is written.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct ArchiveOptions {
     /// The cluster's id.
     pub cluster: u64,
@@ -40,10 +40,12 @@ pub struct ArchiveOptions {
     pub piece_bytes: usize,
     /// The smallest size of the runs between two checkpoints, in bytes.
     pub checkpoint_log_bytes: u64,
+    /// Compresses log objects and checkpoints. Without it the writer keeps to format 1.
+    pub compress: Option<Compress>,
 }
 
 impl ArchiveOptions {
-    /// The usual sizes.
+    /// The usual sizes, without compression.
     #[must_use]
     pub fn new(
         cluster: u64,
@@ -60,6 +62,7 @@ impl ArchiveOptions {
             run_bytes: 4 * MIB,
             piece_bytes: 8 * MIB,
             checkpoint_log_bytes: 64 * MIB as u64,
+            compress: None,
         }
     }
 
@@ -206,7 +209,6 @@ enum PlannerJob {
 #[derive(Debug)]
 pub struct ArchivePlanner {
     options: ArchiveOptions,
-    support: FormatSupport,
     duty: ArchiveDuty,
     duty_requests: Requests,
     /// It is repeated each period.
@@ -244,7 +246,6 @@ impl ArchivePlanner {
         ArchivePlanner {
             search: TimelineSearch::new(options.cluster),
             options,
-            support: FormatSupport::PLAIN,
             duty: ArchiveDuty::Watch,
             duty_requests: Requests::default(),
             search_requests: Requests::default(),
@@ -274,16 +275,6 @@ impl ArchivePlanner {
             self.since = now;
         }
         self.is_leaderless = is_leaderless && !mutant!(SurvivorArchivesNothing);
-    }
-
-    /// Allows compression. `peers` has the newest format that each other member reads, or `None` for one that has
-    /// not been heard from. A driver calls this before each poll, or never.
-    #[doc(hidden)]
-    pub fn set_compression(&mut self, compress: Compress, peers: &[Option<ArchiveFormat>]) {
-        self.support = FormatSupport::new(compress, peers);
-        if let ArchiveDuty::Write(writer) = &mut self.duty {
-            writer.format.set_support(self.support);
-        }
     }
 
     /// The next task, if one is due and none is in progress. `date` is the time in milliseconds since
@@ -484,8 +475,7 @@ impl ArchivePlanner {
     fn begin_line(&mut self, snapshot: SnapshotInfo, confirmed: Confirmation) {
         let (options, taken) = (self.options.clone(), (snapshot, self.date));
         let line = self.search.begin_line(self.date, options.member);
-        let writer =
-            TimelineWriter::begin(options, self.support, line, taken, confirmed, self.log_start);
+        let writer = TimelineWriter::begin(options, line, taken, confirmed, self.log_start);
         self.report.notes.push(ArchiveNote::Begun { line });
         self.duty = ArchiveDuty::Write(Box::new(writer));
         self.join(self.search.known, line, false);
@@ -673,7 +663,7 @@ impl ArchivePlanner {
         self.advance(end);
         if self.writes {
             self.report.notes.push(ArchiveNote::Continued { line, after: last });
-            let writer = TimelineWriter::resume(self.options.clone(), self.support, end, now);
+            let writer = TimelineWriter::resume(self.options.clone(), end, now);
             self.duty = ArchiveDuty::Write(Box::new(writer));
         } else if self.is_leaderless {
             // What follows the command that was compared may be a copy's. Runs that overlap show that.

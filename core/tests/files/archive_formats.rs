@@ -1,4 +1,4 @@
-//! Tests of when an archive is compressed, through upgrades and downgrades.
+//! Tests of when an archive is compressed, as writers with and without a compressor take turns.
 
 use crate::archive::{CLUSTER, INTERVAL, MONTH, MemberLog, ObjectMap, write};
 use keel_core::archive::ArchiveFormat::{self, Compressed, Plain};
@@ -17,7 +17,11 @@ fn options() -> ArchiveOptions {
     ArchiveOptions::new(CLUSTER, NodeId(1), INTERVAL, MONTH)
 }
 
-/// A cluster whose writer behaves like an older version until it is given a compressor.
+fn writer(options: ArchiveOptions, compress: Option<Compress>) -> ArchivePlanner {
+    ArchivePlanner::new(ArchiveOptions { compress, ..options }, Instant(0))
+}
+
+/// A cluster whose first writer has no compressor.
 struct Rollout {
     log: MemberLog,
     store: ObjectMap,
@@ -28,25 +32,20 @@ struct Rollout {
 
 impl Rollout {
     fn new() -> Rollout {
-        let writer = ArchivePlanner::new(options(), Instant(0));
+        let writer = writer(options(), None);
         Rollout { log: MemberLog::new(), store: ObjectMap::default(), writer, now: 0 }
     }
 
     /// One whose newest log objects come after the newest heartbeat.
-    fn upgraded(compress: Compress) -> Rollout {
+    fn compressed() -> Rollout {
         let mut cluster = Rollout::new();
-        cluster.writer.set_compression(compress, &[Some(Compressed)]);
+        cluster.hand_over(Some(SHRINKS));
         assert_eq!(cluster.write_for(100), []);
         cluster
     }
 
-    fn replace_writer(&mut self) {
-        self.writer = ArchivePlanner::new(options(), Instant(0));
-    }
-
-    fn hand_over(&mut self, compress: Compress) {
-        self.replace_writer();
-        self.writer.set_compression(compress, &[]);
+    fn hand_over(&mut self, compress: Option<Compress>) {
+        self.writer = writer(options(), compress);
     }
 
     /// The runs that begin at an entry, and the names of their objects. An original comes before its duplicates.
@@ -94,7 +93,7 @@ impl Rollout {
     }
 
     #[track_caller]
-    fn assert_restorable_by_older_versions(&self) {
+    fn assert_restorable_without_decompression(&self) {
         assert_eq!((self.format(), self.checkpoints().pop()), (Plain, Some(1)));
         let (line, checkpoints) = self.store.lines().pop_last().expect("there is a timeline");
         let newest = checkpoints.last().expect("it has a checkpoint").index;
@@ -103,56 +102,51 @@ impl Rollout {
 }
 
 #[test]
-fn compression_begins_when_the_last_member_is_upgraded() {
+fn compression_begins_with_the_first_heartbeat_of_a_writer_that_compresses() {
     let mut cluster = Rollout::new();
-    for last in [None, Some(Plain)] {
-        cluster.writer.set_compression(SHRINKS, &[Some(Compressed), last]);
-        assert_eq!(cluster.write_for(100), []);
-        cluster.assert_restorable_by_older_versions();
-    }
-    cluster.writer.set_compression(SHRINKS, &[Some(Compressed); 2]);
-    assert_eq!(cluster.write_for(20), []);
-    assert_eq!((cluster.format(), cluster.compressed_runs()), (Plain, 0), "a heartbeat is first");
     assert_eq!(cluster.write_for(100), []);
+    cluster.assert_restorable_without_decompression();
+    cluster.hand_over(Some(SHRINKS));
+    for _ in 0..20 {
+        assert_eq!(cluster.write_for(5), []);
+        assert!(cluster.format() == Compressed || cluster.compressed_runs() == 0);
+    }
     assert!(cluster.compressed_runs() > 0);
     assert_eq!((cluster.format(), cluster.checkpoints()), (Compressed, vec![1]));
 }
 
 #[test]
-fn an_older_follower_gets_a_checkpoint_that_it_reads() {
-    let mut cluster = Rollout::upgraded(SHRINKS);
+fn a_writer_that_does_not_compress_takes_a_checkpoint_of_its_own() {
+    let mut cluster = Rollout::compressed();
     let compressed = cluster.compressed_runs();
-    cluster.writer.set_compression(SHRINKS, &[None, Some(Plain)]);
-    assert_eq!(cluster.write_for(20), []);
-    cluster.assert_restorable_by_older_versions();
-    cluster.replace_writer();
+    cluster.hand_over(None);
     assert_eq!(cluster.write_for(100), []);
+    cluster.assert_restorable_without_decompression();
     assert_eq!((cluster.compressed_runs(), cluster.checkpoints()), (compressed, vec![2, 1]));
 }
 
 #[test]
-fn an_older_writer_misses_and_deletes_nothing_at_any_time_after_an_upgrade() {
+fn a_writer_that_does_not_compress_misses_and_deletes_nothing_whenever_it_takes_over() {
     for seconds in (0..130).step_by(5) {
         let mut cluster = Rollout::new();
         cluster.write_for(20);
-        cluster.writer.set_compression(SHRINKS, &[]);
+        cluster.hand_over(Some(SHRINKS));
         cluster.write_for(seconds);
         let compressed = cluster.compressed_runs();
-        cluster.replace_writer();
+        cluster.hand_over(None);
         assert_eq!(cluster.write_for(70), [], "after {seconds} s");
         assert_eq!((cluster.compressed_runs(), cluster.store.lines().len()), (compressed, 1));
-        cluster.assert_restorable_by_older_versions();
+        cluster.assert_restorable_without_decompression();
     }
 }
 
 #[test]
-fn the_next_writer_keeps_the_format_and_covers_what_it_cannot_check() {
+fn the_next_writer_covers_what_it_cannot_check() {
     // After 25 more seconds, a heartbeat has counted all log objects.
     for (seconds, copies) in [(0, 2), (25, 1)] {
-        let mut cluster = Rollout::upgraded(SHRINKS);
+        let mut cluster = Rollout::compressed();
         cluster.write_for(seconds);
-        cluster.replace_writer();
-        cluster.writer.set_compression(SHRINKS, &[None]);
+        cluster.hand_over(Some(SHRINKS));
         assert_eq!(cluster.write_for(70), []);
         assert_eq!((cluster.format(), cluster.checkpoints()), (Compressed, vec![2]));
         assert_eq!([13, 14, 20].map(|first| cluster.runs_at(first).len()), [1, copies, copies]);
@@ -165,12 +159,12 @@ fn the_next_writer_makes_up_for_a_truncated_run_that_no_heartbeat_has_counted() 
     for overhead in [0, 50] {
         let mut cluster = Rollout::new();
         cluster.store.overhead = overhead;
-        cluster.hand_over(SHRINKS);
+        cluster.hand_over(Some(SHRINKS));
         cluster.write_for(100);
         let (original, name) = cluster.runs_at(20).remove(0);
         cluster.store.objects.entry(name).and_modify(|it| it.truncate(it.len() - 1));
         // What this writer stores can be decoded.
-        cluster.hand_over(BARELY_SHRINKS);
+        cluster.hand_over(Some(BARELY_SHRINKS));
         assert_eq!((cluster.write_for(5), cluster.checkpoints()), (vec![], vec![2]));
         let (duplicate, name) = cluster.runs_at(20).remove(1);
         let object = &cluster.store.objects[&name];
@@ -183,9 +177,9 @@ fn the_next_writer_makes_up_for_a_truncated_run_that_no_heartbeat_has_counted() 
 
 #[test]
 fn handovers_at_any_step_cost_no_checkpoint() {
-    let mut cluster = Rollout::upgraded(SHRINKS);
+    let mut cluster = Rollout::compressed();
     for steps in 0..60 {
-        cluster.hand_over(SHRINKS);
+        cluster.hand_over(Some(SHRINKS));
         cluster.now += 1;
         write(&mut cluster.log, cluster.now, (steps % 10 == 0).into());
         for _ in 0..steps {
@@ -200,9 +194,9 @@ fn handovers_at_any_step_cost_no_checkpoint() {
 #[test]
 fn the_original_of_a_lost_or_cut_duplicate_stays_and_gets_another() {
     for (handovers, is_cut) in [(1, false), (2, false), (1, true)] {
-        let mut cluster = Rollout::upgraded(SHRINKS);
+        let mut cluster = Rollout::compressed();
         for _ in 0..handovers {
-            cluster.hand_over(SHRINKS);
+            cluster.hand_over(Some(SHRINKS));
             assert_eq!(cluster.write_for(10), []);
         }
         let [original, duplicate] = [0, 1].map(|nth| cluster.runs_at(20).remove(nth).1);
@@ -227,9 +221,8 @@ fn the_original_of_a_lost_or_cut_duplicate_stays_and_gets_another() {
 #[test]
 fn a_compressed_run_between_two_lost_ones_stays_intact() {
     // Each run is full, so the entries are divided in the same way again.
-    let writer = ArchivePlanner::new(ArchiveOptions { run_bytes: 1, ..options() }, Instant(0));
+    let writer = writer(ArchiveOptions { run_bytes: 1, ..options() }, Some(SHRINKS));
     let mut cluster = Rollout { writer, ..Rollout::new() };
-    cluster.writer.set_compression(SHRINKS, &[]);
     cluster.write_for(100);
     for first in [4, 6] {
         let (_, name) = cluster.runs_at(first).remove(0);
@@ -243,13 +236,12 @@ fn a_compressed_run_between_two_lost_ones_stays_intact() {
 fn a_truncated_compressed_object_is_noticed_by_its_writer_and_by_the_next() {
     for part in ["/state-", "/log/0000000000000004"] {
         for is_replaced in [false, true] {
-            let mut cluster = Rollout::upgraded(SHRINKS);
+            let mut cluster = Rollout::compressed();
             let found = cluster.store.objects.iter_mut().find(|(name, _)| name.contains(part));
             let (_, object) = found.expect("the object was written");
             object.truncate(object.len() - 1);
             if is_replaced {
-                cluster.replace_writer();
-                cluster.writer.set_compression(SHRINKS, &[]);
+                cluster.hand_over(Some(SHRINKS));
             }
             assert_ne!(cluster.write_for(70), [], "{part}");
             assert_eq!(cluster.write_for(70), [], "{part} is mended");
@@ -259,10 +251,10 @@ fn a_truncated_compressed_object_is_noticed_by_its_writer_and_by_the_next() {
 
 #[test]
 fn the_next_writer_replaces_an_emptied_run_that_no_heartbeat_has_counted() {
-    let mut cluster = Rollout::upgraded(SHRINKS);
+    let mut cluster = Rollout::compressed();
     let newest = cluster.store.objects.iter_mut().rfind(|(name, _)| name.contains("/log/"));
     newest.expect("a run was written").1.clear();
-    cluster.hand_over(SHRINKS);
+    cluster.hand_over(Some(SHRINKS));
     cluster.assert_mended_from_the_log();
 }
 
@@ -271,10 +263,7 @@ fn data_that_barely_shrinks_costs_no_byte_and_no_checkpoint_more() {
     let sizes = [None, Some(BARELY_SHRINKS)].map(|compress| {
         let mut cluster = Rollout::new();
         for _ in 0..3 {
-            cluster.replace_writer();
-            if let Some(compress) = compress {
-                cluster.writer.set_compression(compress, &[]);
-            }
+            cluster.hand_over(compress);
             assert_eq!(cluster.write_for(100), []);
         }
         Vec::from_iter(cluster.store.objects.values().map(|object| object.len()))
@@ -284,11 +273,9 @@ fn data_that_barely_shrinks_costs_no_byte_and_no_checkpoint_more() {
 
 #[test]
 fn compression_does_not_lengthen_the_log_between_checkpoints() {
-    let counts = [Plain, Compressed].map(|peer| {
+    let counts = [None, Some(SHRINKS)].map(|compress| {
         let options = ArchiveOptions { checkpoint_log_bytes: 1000, ..options() };
-        let writer = ArchivePlanner::new(options, Instant(0));
-        let mut cluster = Rollout { writer, ..Rollout::new() };
-        cluster.writer.set_compression(SHRINKS, &[Some(peer)]);
+        let mut cluster = Rollout { writer: writer(options, compress), ..Rollout::new() };
         cluster.write_for(200);
         cluster.checkpoints().len()
     });
@@ -302,8 +289,7 @@ fn a_handover_does_not_move_the_next_checkpoint() {
         let mut cluster = Rollout::new();
         while cluster.checkpoints().len() < 2 {
             if cluster.now == 0 || is_replaced && cluster.now == 100 {
-                cluster.writer = ArchivePlanner::new(options.clone(), Instant(0));
-                cluster.writer.set_compression(SHRINKS, &[]);
+                cluster.writer = writer(options.clone(), Some(SHRINKS));
             }
             cluster.write_for(5);
         }

@@ -2,7 +2,7 @@
 //! last one has grown, and what is too old goes. Its verifier sees to it that all this stays in the store.
 
 use super::search::TimelineEnd;
-use crate::archive::format::{FormatSupport, TimelineFormat};
+use crate::archive::format::TimelineFormat;
 use crate::archive::heartbeat::StoredCheckpoint;
 use crate::archive::log_object::encode_run;
 use crate::archive::names::{
@@ -94,7 +94,7 @@ pub(in crate::archive) struct TimelineWriter {
     options: ArchiveOptions,
     /// The line, as far as it is stored.
     pub(in crate::archive) end: TimelineEnd,
-    pub(in crate::archive) format: TimelineFormat,
+    format: TimelineFormat,
     /// The index and the time of the newest checkpoint, whole or not.
     checkpoint_index: Index,
     checkpoint_time: u64,
@@ -142,11 +142,10 @@ impl TimelineWriter {
     /// it takes a new one.
     pub(in crate::archive) fn resume(
         options: ArchiveOptions,
-        support: FormatSupport,
         end: TimelineEnd,
         now: Instant,
     ) -> TimelineWriter {
-        let format = TimelineFormat::new(support, end.heartbeat);
+        let format = TimelineFormat::new(options.compress, end.heartbeat);
         let inherited = end.heartbeat.map(|heartbeat| format.inherit(heartbeat));
         let relied = inherited.map(|heartbeat| heartbeat.checkpoint);
         let is_compressed =
@@ -187,7 +186,6 @@ impl TimelineWriter {
     /// confirmation. The log is known to lack the entry before `log_start`.
     pub(in crate::archive) fn begin(
         options: ArchiveOptions,
-        support: FormatSupport,
         line: Timeline,
         (snapshot, date): (SnapshotInfo, u64),
         confirmed: Confirmation,
@@ -199,7 +197,7 @@ impl TimelineWriter {
         let mut writer = TimelineWriter {
             cursor: LogCursor::new(first).with_time(date),
             verifier: TimelineVerifier::new(options.clone(), None, Some(confirmed)),
-            ..TimelineWriter::resume(options, support, end, confirmed.at)
+            ..TimelineWriter::resume(options, end, confirmed.at)
         };
         writer.begin_upload(snapshot, date);
         writer
@@ -283,7 +281,7 @@ impl TimelineWriter {
             self.job = job;
             match job {
                 Run => self.run_task(now),
-                Check => self.verifier.task(now, date, &self.end, self.format.of_heartbeat()),
+                Check => self.verifier.task(now, date, &self.end, self.format.written()),
                 Checkpoint => self.checkpoint_task(now, date),
                 Sweep => self.sweep_requests.send(self.sweep.as_ref()?.task()?, now),
             }
@@ -306,7 +304,7 @@ impl TimelineWriter {
         let task = match &self.upload {
             Some(upload) => {
                 let line = self.end.line.folder(self.options.cluster);
-                upload.task(&line, self.options.piece_bytes, self.format.of_manifest())
+                upload.task(&line, self.options.piece_bytes, self.format.written())
             }
             // One attempt is enough: a bucket may be meant to refuse it.
             None if !self.abandoned.is_empty() => {
@@ -338,7 +336,7 @@ impl TimelineWriter {
         let enough = relied.size.bytes.max(self.checkpoint_bytes).max(least);
         let factor = if self.is_busy { BUSY_LOG_FACTOR } else { 1 };
         let long = self.log_bytes >= enough.saturating_mul(factor);
-        self.needs_checkpoint || self.format.needs_checkpoint() || long || old
+        self.needs_checkpoint || long || old
     }
 
     /// Takes the answer to the task.
@@ -450,7 +448,6 @@ impl TimelineWriter {
         self.previous_time = self.checkpoint_time;
         (self.checkpoint_index, self.checkpoint_time) = (snapshot.index, date);
         (self.checkpoint_bytes, self.ratio) = (snapshot.bytes, None);
-        self.format.on_snapshot();
         self.upload = Some(CheckpointUpload::new(&self.options, snapshot, date));
         (self.needs_checkpoint, self.log_bytes) = (false, 0);
     }
@@ -479,7 +476,7 @@ impl TimelineWriter {
                 upload.piece = Some(self.format.pack_piece(piece));
             }
             TaskResult::Done if !upload.is_stored() => {
-                upload.count_stored(created, self.format.of_manifest());
+                upload.count_stored(created, self.format.written());
             }
             TaskResult::Done => {
                 assert!(upload.is_read() && upload.piece.is_none(), "all pieces are stored");
@@ -488,7 +485,6 @@ impl TimelineWriter {
                 self.verifier
                     .rely_on(StoredCheckpoint { folder: upload.folder, size: upload.size });
                 self.upload = None;
-                self.format.on_checkpoint();
                 // If the clock has jumped ahead since, nothing is too old yet.
                 let known = date.min(self.previous_time);
                 self.sweep_before = Some(known.saturating_sub(self.options.retention_millis()));

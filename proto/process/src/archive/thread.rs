@@ -87,7 +87,10 @@ impl ArchiveThread {
         parts: ArchiveParts,
     ) -> ArchiveThread {
         let clock = SystemClock::new();
-        let options = ArchiveOptions::new(parts.cluster, parts.member, interval, retention);
+        let options = ArchiveOptions {
+            compress: store.allows_compression().then_some(compress),
+            ..ArchiveOptions::new(parts.cluster, parts.member, interval, retention)
+        };
         let planner = ArchivePlanner::new(options, clock.now());
         let segments = SegmentDir::new(parts.log_dir.clone());
         let log = ArchiveLog::new(parts.logger.clone(), store.to_string());
@@ -146,9 +149,6 @@ impl ArchiveThread {
     /// Carries out the next task. Returns `false` if none is due.
     async fn step(&mut self) -> bool {
         self.tell_leader();
-        if self.store.allows_compression() {
-            self.planner.set_compression(compress, &self.parts.peer_formats());
-        }
         let date = u64::try_from(self.clock.unix().as_millis()).unwrap_or(u64::MAX);
         let writes = self.parts.turn.writes() && !self.rescues;
         let task = self.planner.poll(self.clock.now(), date, writes);

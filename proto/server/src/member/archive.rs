@@ -1,7 +1,7 @@
 //! The archive's place in the server: whose turn it is to write, what the log keeps for it, and its end.
 
 use crate::{Handle, Metrics};
-use keel_core::archive::{ArchiveFormat, ArchiveLabel, ArchiveOwner};
+use keel_core::archive::{ArchiveLabel, ArchiveOwner};
 use keel_core::command::{AlarmAction, Command};
 use keel_core::{Index, NodeId, Status, Ticket};
 use keel_host::{Failure, Logger, Stop, Time};
@@ -65,15 +65,6 @@ impl ArchiveParts {
         self.turn.0.owner.may_be_clone(&self.handle.latest().cluster, stored)
     }
 
-    /// The newest format that each other member reads; `None` for one that has not connected since this one started.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn peer_formats(&self) -> Vec<Option<ArchiveFormat>> {
-        let view = self.handle.latest();
-        let peers = view.cluster.members.keys().filter(|id| **id != self.member);
-        peers.map(|peer| self.handle.archive_formats().get(peer).copied()).collect()
-    }
-
     /// Commits a command that changes nothing: a request for the alarms. Returns whether it was applied.
     pub async fn commit_nothing(&self) -> bool {
         let command = Command::Alarm { action: AlarmAction::Get, member: NodeId::NONE, kind: None };
@@ -129,8 +120,8 @@ impl ArchiveTurn {
         self.0.must_give_way.store(is_needed, Ordering::Relaxed);
     }
 
-    /// Decides whose turn it is. The leader writes: no other member has a newer log. A leader of etcd's or
-    /// of an older release cannot, and then the first one of `able` does, the connected peers that can.
+    /// Decides whose turn it is. The leader writes: no other member has a newer log. A leader of etcd's
+    /// cannot, and then the first one of `able` does, the connected peers that can.
     pub(super) fn decide(&self, status: Status, able: impl IntoIterator<Item = NodeId>) {
         let Status { id, leader, .. } = status;
         let writes = match leader {

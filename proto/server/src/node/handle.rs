@@ -6,7 +6,6 @@ use super::published_health::{HealthCondition, PublishedHealth};
 use super::renewals::{BatchedRenewal, RenewalQueue};
 use crate::admission::Account;
 use bytes::Bytes;
-use keel_core::archive::ArchiveFormat;
 use keel_core::raft::Change;
 use keel_core::store::auth::{Token, Tokens};
 use keel_core::{
@@ -77,8 +76,6 @@ pub struct PublishedState {
     pub(crate) has_spare_copy: AtomicBool,
     /// Which peers take extensions. The peer port writes it, since `PeerInput` cannot grow.
     extension_takers: Mutex<BTreeMap<NodeId, bool>>,
-    /// The newest format of the archive that each peer reads. The peer port writes it, too.
-    archive_formats: Mutex<BTreeMap<NodeId, ArchiveFormat>>,
     tokens: Mutex<Tokens>,
     ids: AtomicU64,
 }
@@ -105,7 +102,6 @@ impl PublishedState {
             is_snapshot_refused: AtomicBool::new(false),
             has_spare_copy: AtomicBool::new(false),
             extension_takers: Mutex::default(),
-            archive_formats: Mutex::default(),
             tokens,
             ids: AtomicU64::new(first_id),
         })
@@ -278,10 +274,6 @@ impl Handle {
 
     pub(crate) fn set_takes_extensions(&self, peer: NodeId, takes: bool) {
         self.shared.extension_takers().insert(peer, takes);
-    }
-
-    pub(crate) fn archive_formats(&self) -> MutexGuard<'_, BTreeMap<NodeId, ArchiveFormat>> {
-        self.shared.archive_formats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The newest applied revision, and the status of the node.

@@ -2,7 +2,6 @@
 
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use keel_core::NodeId;
-use keel_core::archive::ArchiveFormat;
 use keel_core::storage::state::TRANSFER_VERSION;
 use keel_core::store::minor;
 use keel_wire::messages::VERSION;
@@ -15,12 +14,12 @@ const MIN_VERSION: &str = "x-min-cluster-version";
 const TO: &str = "x-raft-to";
 const PEER_URLS: &str = "x-peerurls";
 /// A header that only this server sends: the sender appends proposals that name a term in that term
-/// only. etcd's members and those of this server's first release neither send nor read it.
+/// only. etcd's members neither send nor read it.
 const CHECKS_TERM: &str = "x-keel-checks-term";
 /// Another one, in responses: the version of the format in which the member takes a state as it lies in files.
 const TAKES_STATE: &str = "x-keel-takes-state";
 /// Another one: the sender takes [extensions](keel_core::raft::Message::is_extension) on its streams. The value
-/// is a level: from 2 on, the sender also reads compressed archives.
+/// is 2, since a writer of 0.6.0 compresses the archive only if all its peers say so.
 const TAKES_EXTENSIONS: &str = "x-keel-extensions";
 /// Another one: the request is for the leader, which the sender cannot reach.
 const RELAY: &str = "x-keel-relay";
@@ -146,14 +145,6 @@ pub(crate) fn takes_extensions(headers: &HeaderMap) -> bool {
     headers.contains_key(TAKES_EXTENSIONS)
 }
 
-/// The newest format of the archive that the sender reads.
-pub(crate) fn archive_format(headers: &HeaderMap) -> ArchiveFormat {
-    match text(headers, TAKES_EXTENSIONS).and_then(|level| level.parse::<u32>().ok()) {
-        Some(2..) => ArchiveFormat::Compressed,
-        _ => ArchiveFormat::Plain,
-    }
-}
-
 pub(crate) fn ask_to_relay(headers: &mut HeaderMap) {
     headers.insert(RELAY, HeaderValue::from_static("1"));
 }
@@ -207,12 +198,8 @@ mod tests {
     }
 
     #[test]
-    fn older_members_read_no_compressed_archive() {
-        let mut headers = me().request_headers(NodeId(0xb));
-        assert_eq!(archive_format(&headers), ArchiveFormat::Compressed);
-        headers.insert(TAKES_EXTENSIONS, HeaderValue::from_static("1"));
-        assert_eq!(archive_format(&headers), ArchiveFormat::Plain);
-        assert_eq!(archive_format(&HeaderMap::new()), ArchiveFormat::Plain);
+    fn a_request_lets_the_last_release_compress_the_archive() {
+        assert_eq!(text(&me().request_headers(NodeId(0xb)), "x-keel-extensions"), Some("2"));
     }
 
     #[test]

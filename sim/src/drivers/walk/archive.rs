@@ -73,7 +73,7 @@ impl SharedArchive {
         if self.store.random.happens(env.knobs().stranger) {
             self.store.let_stranger_write(date);
         }
-        let (kept, formats) = (env.knobs().segment * SEGMENTS_MAX, running_formats(members));
+        let kept = env.knobs().segment * SEGMENTS_MAX;
         let member = &mut members[at];
         let Some(life) = member.running_process.as_mut().filter(|_| member.boot == boot) else {
             return Ok(None);
@@ -86,7 +86,6 @@ impl SharedArchive {
             return Ok(None);
         }
         archiver.planner.set_leaderless(now, life.node.status().leader == NodeId::NONE);
-        archiver.hear_formats(&formats, life.node.view().cluster.members.keys());
         let task = archiver.planner.poll(now, date, writes);
         archiver.planner.assert_invariants();
         let mut question: Option<NodeQuestion> = None;
@@ -165,7 +164,7 @@ impl SharedArchive {
             && let Some((line, heartbeat)) = invariant::heartbeat_of(name, CLUSTER)
         {
             let mut objects = self.store.own_since(heartbeat.time);
-            // It promises that older versions can restore its point in time.
+            // It promises that no compressed object is needed to restore its point in time.
             if heartbeat.format() == ArchiveFormat::Plain {
                 objects.retain(|name, _| !self.store.compressed.contains_key(name));
             }
@@ -260,10 +259,8 @@ impl SharedArchive {
 /// The part of a process that writes the archive.
 pub(super) struct Archiver {
     pub(super) planner: ArchivePlanner,
-    /// The newest format that its version knows.
+    /// The format that it writes.
     format: ArchiveFormat,
-    /// The same for each member of the cluster, if it has run since this process started.
-    heard: BTreeMap<NodeId, Option<ArchiveFormat>>,
     snapshot: Bytes,
     /// The entry after the last gap that has ended a line, and how many lines it has ended.
     gap: (Index, u32),
@@ -275,37 +272,23 @@ impl Archiver {
             run_bytes: 2 << 10,
             piece_bytes: 4 << 10,
             checkpoint_log_bytes: 16 << 10,
+            compress: (format == ArchiveFormat::Compressed).then_some(compress),
             ..ArchiveOptions::new(CLUSTER, member, interval, interval * RETENTION_INTERVALS)
         };
         Archiver {
             planner: ArchivePlanner::new(options, now),
             format,
-            heard: BTreeMap::new(),
             snapshot: Bytes::new(),
             gap: (Index(0), 0),
         }
     }
 
-    /// Learns the formats of the members that run, as a server does when they connect.
-    fn hear_formats<'a>(
-        &mut self,
-        running: &BTreeMap<NodeId, ArchiveFormat>,
-        cluster: impl Iterator<Item = &'a NodeId>,
-    ) {
-        let format = |id: &NodeId| running.get(id).copied().or_else(|| *self.heard.get(id)?);
-        self.heard = cluster.map(|id| (*id, format(id))).collect();
-        if self.format == ArchiveFormat::Compressed {
-            self.planner.set_compression(compress, &Vec::from_iter(self.heard.values().copied()));
-        }
-    }
-
-    /// Once a writer has heard from all members, the archive gets the newest format that all of them know.
+    /// The archive gets the format of its writer.
     fn check_format(&self) -> Result<(), String> {
-        let common = self.heard.values().copied().min().flatten();
         let written = self.planner.archived().and(self.planner.heartbeat());
-        match written.map(|(_, heartbeat)| heartbeat.format()).zip(common) {
-            Some((written, common)) if written != common => {
-                Err(format!("the archive's format is {written:?}, and should be {common:?}"))
+        match written.map(|(_, heartbeat)| heartbeat.format()) {
+            Some(written) if written != self.format => {
+                Err(format!("the archive's format is {written:?}, and should be {:?}", self.format))
             }
             _ => Ok(()),
         }
@@ -407,8 +390,8 @@ pub(super) fn start_archiver(at: usize, members: &mut Members, env: &mut Environ
         return;
     }
     let Some(life) = &mut member.running_process else { return };
-    let mut release = Random::stream(env.knobs().seed, &format!("format {at} {}", member.boot));
-    let format = match member.is_monitored && release.happens(env.knobs().compressing) {
+    let mut setting = Random::stream(env.knobs().seed, &format!("format {at} {}", member.boot));
+    let format = match setting.happens(env.knobs().compressing) {
         true => ArchiveFormat::Compressed,
         false => ArchiveFormat::Plain,
     };
@@ -416,15 +399,6 @@ pub(super) fn start_archiver(at: usize, members: &mut Members, env: &mut Environ
     life.planner.hold_log(Index(0), env.knobs().segment * SEGMENTS_MAX);
     let boot = member.boot;
     env.schedule_after(interval / 20, WalkEvent::Archive { member: at, boot });
-}
-
-/// The newest format that each running member knows.
-fn running_formats(members: &Members) -> BTreeMap<NodeId, ArchiveFormat> {
-    let format = |at: usize| {
-        let archiver = members[at].running_process.as_ref()?.archiver.as_ref();
-        Some((member_id(at), archiver.map_or(ArchiveFormat::Plain, |it| it.format)))
-    };
-    (0..members.len()).filter_map(format).collect()
 }
 
 /// Whether it is a member's turn to write the archive: the leader's, or that of the first one that

@@ -417,7 +417,7 @@ table! {
         duration("archive-interval", "10s") => archive_interval: Duration;
         /// Window for point-in-time restores; older data is deleted.
         duration("archive-retention", "720h") => archive_retention: Duration;
-        /// Compresses the archive once all members can read that.
+        /// Compresses what this member writes to the archive.
         switch("archive-compression", "true") => archive_compression: bool;
         /// Public keys (age) to which the archive is encrypted, or files with such keys, separated by commas.
         list("archive-recipients", "").empty(Required)

@@ -60,7 +60,6 @@ impl PeerServerState {
         }
         let (queue, messages) = mpsc::channel(QUEUE);
         self.shared.handle.set_takes_extensions(from, headers::takes_extensions(headers));
-        self.shared.handle.archive_formats().insert(from, headers::archive_format(headers));
         let checks_term = headers::checks_term(headers);
         self.send_to_driver(PeerInput::StreamOpened { peer: from, channel, queue, checks_term })
             .await?;
