@@ -424,8 +424,7 @@ impl Rollback {
             let new = Demand::state(self.next_bytes).and(budget.margin());
             let fits_alone = budget.freeing(old).fits(SpacePriority::Rollback, new);
             if core::mem::take(&mut attempts.beside_old) {
-                let rest = node.unapplied_log().map(|(_, entries)| entries);
-                self.planner.write_final_database(node.checkpoint(), rest);
+                self.planner.write_database(node.checkpoint());
             } else if attempts.alone && fits_alone && node.unapplied_log().is_some() {
                 self.suspend();
             }

@@ -1,7 +1,7 @@
 //! Turns a node's writes and checkpoints into operations on etcd's files.
 
 use super::files::{EtcdFile, EtcdOp, EtcdRecord, RollbackOptions};
-use super::login::{for_etcd, issues_token};
+use super::login::for_etcd;
 use super::renewal::REVOCATION_BYTES;
 use crate::basics::limits::GROUP_BYTES;
 use crate::basics::{Index, Instant, Mark, NodeId};
@@ -106,11 +106,6 @@ pub struct RollbackPlanner {
     database_due: Option<Instant>,
     /// The leases that end in the log after the newest database.
     revocations: u64,
-    /// The newest login that was written void, and the newest of the member's own checkpoints.
-    last_login: Index,
-    checkpoint: Index,
-    /// The entries after the next database, if the log is to begin anew with them.
-    carried: Option<Vec<Entry>>,
     /// The newest entry that may change the membership.
     last_change: Index,
     postponed_until: Instant,
@@ -138,9 +133,6 @@ impl RollbackPlanner {
             commit_due: None,
             database_due: None,
             revocations: 0,
-            last_login: Index(0),
-            checkpoint: Index(0),
-            carried: None,
             postponed_until: Instant(0),
             now: Instant(0),
         }
@@ -148,9 +140,6 @@ impl RollbackPlanner {
 
     /// Takes an [`Output::Persist`], [`Output::Store`] or [`Output::Defragment`].
     pub fn queue(&mut self, output: Output) {
-        if let Output::Store { checkpoint, .. } = &output {
-            self.checkpoint = checkpoint.index;
-        }
         self.queue.push_back(Queued::Output(output));
         self.advance();
     }
@@ -215,19 +204,6 @@ impl RollbackPlanner {
         self.is_database_queued = true;
         self.queue.push_back(Queued::Database(state));
         self.advance();
-    }
-
-    /// Takes the state for the last database of a process, and the entries after it.
-    ///
-    /// Earlier releases compare both logs from the member's own checkpoint on, and refuse to start if they meet a
-    /// void login that is committed. So the log then leaves the committed entries behind.
-    pub(super) fn write_final_database(
-        &mut self,
-        state: Arc<Checkpoint>,
-        rest: Option<Vec<Entry>>,
-    ) {
-        self.carried = rest.filter(|_| self.last_login > self.checkpoint);
-        self.write_database(state);
     }
 
     /// The disk has no room for a second database. The log stays whole meanwhile.
@@ -333,10 +309,8 @@ impl RollbackPlanner {
             append_write(write, &mut hard, &mut self.end.last, &mut records);
             bytes += records[known..].iter().map(EtcdRecord::bytes).sum::<u64>();
             self.revocations += write.entries.iter().filter(|it| is_revocation(it)).count() as u64;
-            let newest =
-                |is: fn(&Entry) -> bool| Some(write.entries.iter().rfind(|it| is(it))?.index);
-            self.last_login = newest(issues_token).unwrap_or(self.last_login);
-            self.last_change = newest(is_change).unwrap_or(self.last_change);
+            let change = write.entries.iter().rfind(|entry| is_change(entry));
+            self.last_change = change.map_or(self.last_change, |entry| entry.index);
             count += 1;
         }
         if count == 0 && self.commit_due.is_none_or(|due| due > self.now) {
@@ -377,18 +351,8 @@ impl RollbackPlanner {
         if *term > hard.term {
             (hard.term, hard.vote) = (*term, NodeId::NONE);
         }
-        let mut records = vec![EtcdRecord::State(*hard), EtcdRecord::snapshot_of(&database.state)];
+        let records = vec![EtcdRecord::State(*hard), EtcdRecord::snapshot_of(&database.state)];
         self.log_flight = Some(LogFlight::SnapshotRecord);
-        let is_rest = |rest: &Vec<Entry>| {
-            let (first, last) = (rest.first().map(|it| it.index), rest.last().map(|it| it.index));
-            first.is_none_or(|first| first == index.next())
-                && last.unwrap_or(*index) == self.end.last
-        };
-        if let Some(rest) = self.carried.take().filter(is_rest) {
-            records.extend(rest.iter().map(for_etcd).map(EtcdRecord::Entry));
-            records.push(EtcdRecord::State(self.end.hard));
-            return Some(vec![self.begin_log(*index, records)]);
-        }
         let ends_here = self.replaced_until.is_some_and(|until| until <= *index);
         if !database.is_received && (self.end.last > *index || ends_here) {
             return Some(vec![EtcdOp::Append(records)]);

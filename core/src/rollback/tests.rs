@@ -46,9 +46,6 @@ fn planner(options: RollbackOptions) -> RollbackPlanner {
 /// Carries out all plans. Returns them, and what they make durable and release, in words.
 fn run(planner: &mut RollbackPlanner) -> Vec<String> {
     let record = |record: &EtcdRecord| match record {
-        EtcdRecord::Entry(entry) if before_voiding(entry).is_some() => {
-            format!("v{}", entry.index.0)
-        }
         EtcdRecord::Entry(entry) => format!("e{}", entry.index.0),
         EtcdRecord::State(hard) => format!("t{}c{}", hard.term.0, hard.commit.0),
         EtcdRecord::Snapshot { index, .. } => format!("s{}", index.0),
@@ -202,21 +199,6 @@ fn a_login_with_a_simple_token_is_void_and_still_the_same_entry() {
     assert_eq!((before_voiding(void), jwt), (Some(own.clone()), &RawEntry::from(&entries[1])));
     assert!(super::login::is_same_entry(&own, void) && super::login::is_same_entry(void, &own));
     assert!(!super::login::is_same_entry(&RawEntry { term: Term(2), ..own }, void));
-}
-
-#[test]
-fn a_clean_stop_leaves_no_committed_void_login_after_the_own_checkpoint() {
-    for (checkpoint, expected) in [(1, "begin log 1-2: t1c2 s2 v3 t1c2"), (3, "append t1c2 s2")] {
-        let mut planner = planner(RollbackOptions::default());
-        planner.queue(write(1, 1, 1, 1..=1));
-        let entries = std::vec![login(2, "one"), login(3, "other")];
-        let logins = Write { entries: entries.clone(), ..Write::default() };
-        planner.queue(Output::Persist { mark: Mark(2), write: logins });
-        planner.queue(Output::Store { mark: Mark(1), checkpoint: state(checkpoint, 1, 0) });
-        assert_eq!(run(&mut planner)[0], "append t1c0 e1 v2 v3 t1c1");
-        planner.write_final_database(state(2, 1, 0), Some(entries[1..].to_vec()));
-        assert_eq!(run(&mut planner)[1], expected);
-    }
 }
 
 #[test]
