@@ -21,9 +21,6 @@ const LEASE_TIMES: u8 = 2;
 const PROGRESS: u8 = 3;
 const AWAITS_ROOM: u8 = 4;
 
-/// The defaults of the fields from `is_disk_full` on, which the reports of earlier versions lack.
-const LATER_FIELDS: [u8; 5] = [0; 5];
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Extension {
     Report(PeerReport),
@@ -76,7 +73,7 @@ pub(crate) struct PeerReport {
     pub(super) hears: bool,
     /// Whether it is receiving a backlog from the receiver.
     pub(super) receives: bool,
-    /// `None` from versions without priorities.
+    /// A member always sends it. The layout has room for its absence.
     pub(super) candidacy: Option<Candidacy>,
     /// The member for which the leader of this term has stepped down, if the sender knows of that.
     pub(super) heir: NodeId,
@@ -179,10 +176,6 @@ impl Extension {
                 Some(Extension::Committed { term, prev, entries, commit })
             }
             Body::ReadReply { context, .. } => {
-                let context = match context.first() {
-                    Some(&REPORT) => [&context[..], &LATER_FIELDS].concat().into(),
-                    _ => context,
-                };
                 let fields = &mut Reader::with_context(context, ());
                 match fields.u8()? {
                     REPORT => PeerReport::decode(fields)
@@ -247,25 +240,21 @@ mod tests {
             ..PeerReport::default()
         };
         let times = LeaseTimes { term: Term(3), remaining: alloc::vec![(LeaseId(4), seconds(5))] };
-        let table: [(Extension, &[u8], &[u8]); 2] = [
+        let table: [(Extension, &[u8]); 2] = [
             (
                 Extension::Report(report),
                 &[
                     1, 2, 1, 3, 4, 0, 5, 6, 7, 8, 9, 1, 10, 0, 1, 11, 0, 0, 1, 12, 0, 0, 13, 0, 0,
-                    1, 0,
+                    1, 0, 0, 0, 0, 0, 0,
                 ],
-                &[0, 0, 0, 0, 0],
             ),
-            (Extension::LeaseTimes(times), &[2, 3, 1, 4, 5, 0], &[]),
+            (Extension::LeaseTimes(times), &[2, 3, 1, 4, 5, 0]),
         ];
-        for (extension, bytes, added) in table {
-            assert_eq!(extension.clone().encode(), message(&[bytes, added].concat()));
+        for (extension, bytes) in table {
+            assert_eq!(extension.clone().encode(), message(bytes));
             assert_eq!(Extension::decode(message(bytes)).as_ref(), Some(&extension));
-            assert_eq!(
-                Extension::decode(message(&[bytes, added, &[9, 9]].concat())),
-                Some(extension)
-            );
-            let mut too_short = 0..bytes.len() - added.len();
+            assert_eq!(Extension::decode(message(&[bytes, &[9, 9]].concat())), Some(extension));
+            let mut too_short = 0..bytes.len();
             assert!(too_short.all(|cut| Extension::decode(message(&bytes[..cut])).is_none()));
         }
         let candidacy = Some(Candidacy { is_fit: false, priority: 14 });

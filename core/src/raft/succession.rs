@@ -27,8 +27,7 @@ struct Preference {
 
 impl PeerReport {
     pub(super) fn is_fit(&self) -> bool {
-        let seems_fit = self.commit_time.is_some() && self.disk < self.interval;
-        self.candidacy.map_or(seems_fit, |candidacy| candidacy.is_fit)
+        self.candidacy.is_some_and(|candidacy| candidacy.is_fit)
     }
 
     pub(super) fn priority(&self) -> u8 {
