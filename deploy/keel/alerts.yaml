@@ -113,12 +113,11 @@
     description: Look for other writers on the device, or use a faster storage class.
     runbook_url: RUNBOOKS/sick-member.md
 - alert: EtcdNearQuota
-  # With --compact-at-quota, history alone takes up to 90%. Up to 0.5, members show that flag as a feature gate.
+  # With --compact-at-quota, history alone takes up to 90%.
   expr: >-
     max by (namespace, job) (etcd_mvcc_db_total_size_in_use_in_bytes{MEMBERS} / etcd_server_quota_backend_bytes{MEMBERS}) > 0.9
     or max by (namespace, job) (etcd_mvcc_db_total_size_in_use_in_bytes{MEMBERS} / etcd_server_quota_backend_bytes{MEMBERS}) > 0.8
     unless on (namespace, job) keel_flag_enabled{MEMBERS,name="compact-at-quota"} == 1
-    unless on (namespace, job) etcd_server_feature_enabled{MEMBERS,name="CompactAtQuota"}
   for: 10m
   labels: {severity: warning}
   annotations:

@@ -11,7 +11,7 @@ pub(super) struct MemberHealth {
     pub(super) status: pb::StatusResponse,
     /// If it is sick: its state, the cause, and what to do.
     pub(super) summary: Option<String>,
-    /// If it is keel, after 0.3.0.
+    /// If it is keel.
     keel_version: Option<String>,
 }
 

@@ -70,12 +70,6 @@ history that is compacted at the quota:
     etcd_mvcc_db_total_size_in_use_in_bytes{}: 89+0x40
     etcd_server_quota_backend_bytes{}: 100+0x40
   firing: []
-the same with members of 0.5:
-  series:
-    etcd_server_feature_enabled{name='CompactAtQuota'}: 1+0x40
-    etcd_mvcc_db_total_size_in_use_in_bytes{}: 89+0x40
-    etcd_server_quota_backend_bytes{}: 100+0x40
-  firing: []
 live data that no compaction removes:
   series:
     keel_flag_enabled{name='compact-at-quota'}: 1+0x40

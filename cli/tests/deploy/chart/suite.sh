@@ -28,7 +28,6 @@
 #
 #   MINIO       the program; by default it is installed from conda-forge
 #   BITNAMI     Bitnami's etcd chart, to take over a release of that instead of one of predecessor/
-#   RELEASED    a directory with the programs of keel 0.2.0, for that chart; by default KEEL
 #   CONTROLLER  a version of Kubernetes, such as 1.33.4, whose StatefulSet controller replaces the node's
 #   KEEP=1      leaves the node running, and uses one that runs
 #
@@ -618,7 +617,7 @@ YAML
 step_released() {
   start_anew
   git -C "$chart/../.." archive $released_commit deploy/keel | tar -x -C "$WORK"
-  "$here/cluster.sh" image localhost/keel:released "${RELEASED:-$keel}"/{etcd,etcdctl}
+  "$here/cluster.sh" image localhost/keel:released "$keel"/{etcd,etcdctl}
   chart=$WORK/deploy/keel install_plain --set image.tag=released
   settle 3
   start_load http

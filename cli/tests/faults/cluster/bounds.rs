@@ -70,7 +70,7 @@ impl Pages {
     }
 }
 
-/// etcd and keel 0.5.0 open a connection for each request that they forward at once, and keep it.
+/// etcd opens a connection for each request that it forwards at once, and keeps it.
 #[test]
 fn a_member_returns_to_peers_whose_ports_are_flooded() {
     const CONNECTIONS: usize = 1100;

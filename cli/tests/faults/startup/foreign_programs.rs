@@ -1,14 +1,11 @@
-//! Programs that cannot read data format 2 fail on it, and destroy nothing.
-//!
-//! `KEEL_RELEASED` names folders with the programs of released versions, separated by colons. Without it,
-//! `proto/storage/src/data_dir/tests.rs` still checks what makes their code refuse.
+//! etcd's programs fail on keel's directory, and destroy nothing.
 
 use crate::{assert_has_key, files_in, launch, with_a_key};
 use keel_testing::files::{self, temp_dir};
 use keel_testing::releases::{RELEASES, release};
 use keel_testing::server::{Launch, Server};
 use keel_testing::tool::{Tool, etcdutl};
-use keel_testing::{assert_contains, block_on, cannot_run, program};
+use keel_testing::{assert_contains, block_on, program};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -85,38 +82,5 @@ fn no_etcd_starts_on_it_or_restores_from_it() {
             member.revive().await;
             assert_has_key(&member);
         });
-    }
-}
-
-#[test]
-fn a_released_version_refuses_it_and_starts_on_what_migrate_writes() {
-    let Some(folders) = std::env::var_os("KEEL_RELEASED") else {
-        cannot_run("KEEL_RELEASED names no programs of released versions");
-    };
-    for folder in std::env::split_paths(&folders) {
-        for has_wal_dir in [false, true] {
-            let dir = temp_dir();
-            block_on(there_and_back(&folder, dir.path(), has_wal_dir));
-        }
-    }
-}
-
-async fn there_and_back(released: &Path, dir: &Path, has_wal_dir: bool) {
-    let (binary, mut member) = (released.join("etcd"), killed_member(dir, has_wal_dir).await);
-    refuses(&binary, &member).await;
-    member.revive().await;
-    member.stop();
-    refuses(&binary, &member).await;
-    refuses_to_restore(&released.join("etcdutl"), dir);
-
-    let mut migrate = vec!["migrate", "--data-dir=data", "--target-version=3.7"];
-    migrate.push("--output-dir=back/data");
-    migrate.extend(has_wal_dir.then_some("--wal-dir=logs"));
-    etcdutl(dir).ok(&migrate);
-    let back = Launch { dir: dir.join("back"), extra: Vec::new(), ..member.launch.clone() };
-    for binary in [binary, back.binary.clone()] {
-        let mut server = Server::launch(Launch { binary, ..back.clone() }).await;
-        assert_has_key(&server);
-        server.stop();
     }
 }
