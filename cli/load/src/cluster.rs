@@ -102,7 +102,6 @@ pub async fn leader(cluster: &Cluster) -> io::Result<usize> {
 }
 
 /// Waits until the member at one of these addresses leads, and returns its index.
-#[doc(hidden)]
 pub async fn leader_among(addrs: &[String]) -> io::Result<usize> {
     let deadline = Deadline::new(PATIENCE, POLL_INTERVAL);
     loop {
@@ -120,14 +119,12 @@ pub async fn leader_among(addrs: &[String]) -> io::Result<usize> {
 }
 
 /// The member `m1`, `m2` and so on, on free ports and in its own directory below `dir`.
-#[doc(hidden)]
 pub fn numbered_member(number: usize, binary: &Path, dir: &Path) -> io::Result<Launch> {
     let name = format!("m{number}");
     Launch::on_free_ports(&name, binary, &dir.join(&name))
 }
 
 /// Gives each member an `--initial-cluster` that names them all.
-#[doc(hidden)]
 pub fn set_initial_cluster(launches: &mut [Launch]) {
     let all = launches.iter().map(Launch::cluster_entry).collect::<Vec<_>>().join(",");
     for launch in launches {

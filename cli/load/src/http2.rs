@@ -201,7 +201,6 @@ impl Conn {
     }
 
     /// The number of calls that have ended without a message.
-    #[doc(hidden)]
     #[must_use]
     pub fn failed_calls(&self) -> u64 {
         self.failed

@@ -1,14 +1,11 @@
 //! What the benchmark, the tests and `keel-sim real` share: servers as processes, clusters of them, and a
 //! client that costs little CPU.
 
-#[doc(hidden)]
 pub mod child;
 pub mod cluster;
-#[doc(hidden)]
 pub mod deadline;
 pub mod http2;
 mod ports;
 pub mod process;
-#[doc(hidden)]
 pub mod rpc;
 pub mod tls;

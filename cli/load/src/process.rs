@@ -45,7 +45,6 @@ pub struct Launch {
 
 impl Launch {
     /// A member of a new cluster at these addresses, without `--initial-cluster`.
-    #[doc(hidden)]
     #[must_use]
     pub fn at(name: &str, binary: &Path, dir: &Path, client: &str, peer: &str) -> Launch {
         Launch {
@@ -63,20 +62,17 @@ impl Launch {
     }
 
     /// A member of a new cluster on free ports, without `--initial-cluster`.
-    #[doc(hidden)]
     pub fn on_free_ports(name: &str, binary: &Path, dir: &Path) -> io::Result<Launch> {
         Ok(Launch::at(name, binary, dir, &free_addr()?, &free_addr()?))
     }
 
     /// Makes it the only member of its cluster.
-    #[doc(hidden)]
     #[must_use]
     pub fn alone(self) -> Launch {
         Launch { cluster: self.cluster_entry(), ..self }
     }
 
     /// Makes it join a running cluster of these members.
-    #[doc(hidden)]
     #[must_use]
     pub fn joining(self, members: &[&Launch]) -> Launch {
         let all = members.iter().copied().chain([&self]).map(Launch::cluster_entry);
@@ -84,7 +80,6 @@ impl Launch {
     }
 
     /// Adds flags. Of two with the same name, the later one counts.
-    #[doc(hidden)]
     pub fn add_flags(&mut self, flags: &[impl AsRef<str>]) {
         for flag in flags {
             self.extra.push(flag.as_ref().to_owned());
@@ -92,7 +87,6 @@ impl Launch {
     }
 
     /// Like [`add_flags`](Launch::add_flags), by value.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_flags(mut self, flags: &[impl AsRef<str>]) -> Launch {
         self.add_flags(flags);
@@ -100,7 +94,6 @@ impl Launch {
     }
 
     /// Adds a command that runs the program, such as `env NAME=value`.
-    #[doc(hidden)]
     #[must_use]
     pub fn wrapped_in(mut self, words: &[impl AsRef<str>]) -> Launch {
         for word in words {
@@ -110,14 +103,12 @@ impl Launch {
     }
 
     /// Its data directory.
-    #[doc(hidden)]
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
         self.dir.join("data")
     }
 
     /// The file with the output of its newest process.
-    #[doc(hidden)]
     #[must_use]
     pub fn log_file(&self) -> PathBuf {
         self.dir.join("stderr")
@@ -139,7 +130,6 @@ impl Launch {
     }
 
     /// The command that starts it.
-    #[doc(hidden)]
     #[must_use]
     pub fn command(&self) -> Command {
         let Launch { name, binary, cpus, client, cluster, state, extra, under, .. } = self;
@@ -196,7 +186,6 @@ pub struct Usage {
 
 impl Usage {
     /// The usage of the process with this id.
-    #[doc(hidden)]
     pub fn of(pid: u32) -> io::Result<Usage> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         // The name in parentheses may contain anything; the numbers follow it.
@@ -240,7 +229,6 @@ impl Server {
     }
 
     /// The same with a changed [command](Launch::command), for this start only.
-    #[doc(hidden)]
     pub fn launch_with(command: Command, launch: Launch) -> io::Result<Server> {
         let child = spawn(command, &launch)?;
         let (name, addr) = (launch.name.clone(), launch.client.clone());
@@ -317,14 +305,12 @@ impl Server {
     }
 
     /// Its process.
-    #[doc(hidden)]
     #[must_use]
     pub fn process(&self) -> &OwnedProcess {
         &self.child
     }
 
     /// Its exit status, if it has ended.
-    #[doc(hidden)]
     pub fn exit_status(&mut self) -> io::Result<Option<ExitStatus>> {
         self.child.try_wait()
     }
@@ -345,11 +331,6 @@ impl Server {
         self.child.signal(Signal::TERM);
         self.child.wait_blocking().map(drop)
     }
-}
-
-/// The released type implements `Drop`. The field that owns the process does the work.
-impl Drop for Server {
-    fn drop(&mut self) {}
 }
 
 fn spawn(mut command: Command, launch: &Launch) -> io::Result<OwnedProcess> {

@@ -64,7 +64,6 @@ impl SecurePort {
     }
 
     /// The flags for mutual TLS between members, with the same certificate.
-    #[doc(hidden)]
     #[must_use]
     pub fn peer_flags(&self) -> Vec<String> {
         let flags = self.files.iter().map(String::as_str).chain(["--client-cert-auth"]);
@@ -72,7 +71,6 @@ impl SecurePort {
     }
 
     /// The port of another member.
-    #[doc(hidden)]
     pub fn at_another_address(&self) -> io::Result<SecurePort> {
         Ok(SecurePort { addr: free_addr()?, ..self.clone() })
     }

@@ -55,7 +55,6 @@ pub fn parse_words<P: Parser>(words: &[OsString]) -> Result<(P, ArgMatches), Exi
 }
 
 /// A line in the order that clap reads: the tool's name, its commands, and then all else.
-#[doc(hidden)]
 pub fn commands_first(tool: &Command, words: &[OsString]) -> Vec<OsString> {
     find(tool, words).ordered()
 }

@@ -80,7 +80,6 @@ pub fn compare_hash(
 }
 
 /// Refuses the database of a later etcd.
-#[doc(hidden)]
 pub fn check_version(database: &[u8]) -> Result<(), ExitError> {
     let version = Backend::open(database)?.storage_version()?;
     match version.filter(|version| minor(version) > minor(VERSION)) {

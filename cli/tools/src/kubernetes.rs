@@ -33,7 +33,6 @@ pub fn object(value: &[u8]) -> Option<String> {
 }
 
 /// What an API server has compressed into a value, or else the value itself.
-#[doc(hidden)]
 pub fn uncompressed(value: &[u8]) -> Cow<'_, [u8]> {
     frame::open(value).and_then(Result::ok).unwrap_or(value.into())
 }

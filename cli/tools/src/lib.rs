@@ -20,7 +20,6 @@ pub mod name_service;
 pub mod object_diff;
 pub mod progress;
 pub mod received;
-#[doc(hidden)]
 pub mod redirects;
 pub mod snapshot_location;
 pub mod status;

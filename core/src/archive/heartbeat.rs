@@ -97,7 +97,6 @@ impl Heartbeat {
     }
 
     /// The format that a restore of its point in time needs.
-    #[doc(hidden)]
     #[must_use]
     pub fn format(&self) -> ArchiveFormat {
         match self.checkpoint.folder.index.0 & INDEX_MASK {
@@ -117,7 +116,6 @@ impl Heartbeat {
     }
 
     /// This heartbeat with its real checkpoint and runs. Masking has lost the checkpoint's size.
-    #[doc(hidden)]
     #[must_use]
     pub fn unmasked(mut self) -> Heartbeat {
         if self.format() == ArchiveFormat::Compressed {

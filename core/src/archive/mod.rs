@@ -25,7 +25,6 @@
 //! A store may list anything. Names are checked as they are parsed, and sums of sizes saturate. Assertions are
 //! only about what this code has decided.
 
-mod compat;
 mod format;
 mod heartbeat;
 mod labels;
@@ -40,14 +39,10 @@ mod tests;
 mod timeline;
 mod verifier;
 
-#[allow(deprecated, reason = "programs that use it are told")]
-pub use compat::{ArchiveLine, LineFork, LineSurvey};
 pub use format::{ArchiveFormat, Compress, DECOMPRESSED_BYTES_MAX};
 pub use heartbeat::{Heartbeat, RunTally, StoredCheckpoint};
 pub(crate) use labels::digest;
-#[doc(hidden)]
 pub use labels::{ArchiveLabel, ArchiveOwner};
-#[doc(hidden)]
 pub use log_object::COMPRESSED_RUN_HEADER;
 pub use log_object::login::{is_same_command, without_token};
 pub use log_object::merge::RunMerge;

@@ -307,7 +307,6 @@ impl ArchivePlanner {
     }
 
     /// Checks that its parts agree. It is for simulations.
-    #[doc(hidden)]
     pub fn assert_invariants(&self) {
         let lines = BTreeSet::from_iter(self.bridges.iter().map(|bridge| bridge.earlier.line));
         assert_eq!(lines.len(), self.bridges.len(), "a line has one bridge");

@@ -18,7 +18,6 @@
 //! 3. It is renamed, and older files are removed.
 
 mod choice;
-mod compat;
 mod files;
 mod growth;
 mod job;
@@ -31,17 +30,11 @@ mod start;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
 pub use choice::{CopyChoice, EtcdOutline, NewestCopy, choose_copy};
-pub use compat::{CatchUp, EtcdLog, catch_up};
 pub use files::{EtcdFile, EtcdOp, EtcdRecord, RollbackOptions};
-#[doc(hidden)]
 pub use job::{JobOutcome, RollbackEvent, RollbackJob, WriteLimits};
-#[doc(hidden)]
 pub use login::{before_voiding, issues_token};
-#[doc(hidden)]
 pub use machine::Rollback;
-#[doc(hidden)]
 pub use overlap::{DatabaseOutline, Divergence, compare_overlap};
 pub use planner::{EtcdFilesEnd, RollbackPlanner};
 pub use start::opening;

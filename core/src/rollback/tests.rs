@@ -2,12 +2,9 @@
 
 use super::*;
 use crate::basics::{Index, Instant, LeaseId, Mark, NodeId, Term, Ticket};
-use crate::command::{
-    AlarmKind, Command, Entry, EntryKind, HardState, Payload, Proposal, RawEntry, Write,
-};
+use crate::command::{AlarmKind, Command, Entry, HardState, Payload, Proposal, RawEntry, Write};
 use crate::node::Output;
 use crate::storage::disk::Lane;
-use crate::storage::planner::Recovered;
 use crate::store::auth::Request;
 use crate::store::mvcc::Store;
 use crate::store::{Checkpoint, Cluster, Restored, View};
@@ -273,49 +270,4 @@ fn the_database_is_due_before_etcd_would_have_to_sync_for_thousands_of_leases() 
 fn the_database_is_due_when_the_alarms_change() {
     let alarms = Arc::new([(NodeId(1), AlarmKind::NoSpace)].into());
     assert!(planner(RollbackOptions::default()).wants_database(&View { alarms, ..view(500) }));
-}
-
-#[test]
-fn own_files_catch_up_or_give_way_or_show_a_loss() {
-    // The terms of the entries after an index.
-    let entries = |after: u64, terms: &str| -> Vec<RawEntry> {
-        let entry = |(term, index): (u8, u64)| RawEntry {
-            term: Term((term - b'0').into()),
-            index: Index(index),
-            kind: EntryKind::Normal,
-            bytes: Default::default(),
-        };
-        terms.bytes().zip(after + 1..).map(entry).collect()
-    };
-    for (own, (database, term), etcds, expected) in [
-        ("111", (0, 0), "111", "0 entries"),
-        ("111", (0, 0), "11122", "2 entries"),
-        ("111", (0, 0), "12", "1 entries"),
-        ("111", (2, 1), "12", "1 entries"),
-        ("111", (4, 2), "2", "import"),
-        ("111", (2, 2), "", "import"),
-        ("111", (0, 0), "11", "lost"),
-    ] {
-        let (owner, hard) = ((7, NodeId(1)), HardState { term: Term(2), ..HardState::default() });
-        let (checkpoint, passed_over, unfinished) = Default::default();
-        let ours = Recovered {
-            owner: Some(owner),
-            hard,
-            checkpoint,
-            passed_over,
-            unfinished,
-            entries: entries(0, own),
-        };
-        let theirs = EtcdLog {
-            owner,
-            hard,
-            database: (Index(database), Term(term)),
-            entries: entries(database, etcds),
-        };
-        let found = match catch_up(&ours, &theirs) {
-            CatchUp::Write { entries, .. } => format!("{} entries", entries.len()),
-            other => format!("{other:?}").to_lowercase(),
-        };
-        assert_eq!(found, expected, "{own} beside {etcds} after {database}");
-    }
 }

@@ -65,13 +65,6 @@ impl EtcdDir {
         self.path_of(EtcdFile::Marker).exists() && !is_stand_in_file(&self.database_path())
     }
 
-    /// The released name of [`is_in_rollback_mode`](Self::is_in_rollback_mode).
-    #[must_use]
-    #[deprecated(note = "use `is_in_rollback_mode`")]
-    pub fn is_way_back(&self) -> bool {
-        self.is_in_rollback_mode()
-    }
-
     pub(crate) fn path_of(&self, file: EtcdFile) -> PathBuf {
         let [member, snap, wal] = self.homes();
         let home = match file {

@@ -185,13 +185,6 @@ impl StoppedDataDir {
         Some(EtcdDir::of(&self.dir, self.logs.as_deref())).filter(EtcdDir::is_in_rollback_mode)
     }
 
-    /// The released name of [`rollback_files`](Self::rollback_files).
-    #[must_use]
-    #[deprecated(note = "use `rollback_files`")]
-    pub fn way_back(&self) -> Option<EtcdDir> {
-        self.rollback_files()
-    }
-
     /// Checks that the state and the log belong together, unless only a log was named.
     fn check(&self) -> Result<(), LayoutError> {
         if self.logs.as_ref() == Some(&self.dir) && !self.layout().is_marked() {

@@ -3,7 +3,7 @@
 use super::tree;
 use keel_testing::sessions::coverage::{Exception, leaves, missing};
 use keel_testing::sessions::formats;
-use keel_tools::command_line::tools::etcdctl_commands;
+use keel_tools::command_line::tools::ETCDCTL;
 use std::fs;
 use std::path::Path;
 
@@ -62,5 +62,5 @@ fn every_command_is_run_in_every_format() {
 fn other_programs_know_the_commands() {
     let mut commands = leaves(&tree(), "");
     commands.sort_unstable();
-    assert_eq!(commands, etcdctl_commands());
+    assert_eq!(commands, ETCDCTL);
 }

@@ -103,7 +103,6 @@ impl Catalog {
     }
 
     /// The archives in a store, which may have none.
-    #[doc(hidden)]
     pub async fn all_in(store: &ArchiveStore) -> Result<Vec<Catalog>, ExitError> {
         let ids = store.clusters().await?.into_iter();
         Ok(ids.map(|cluster| Catalog { store: store.clone(), cluster }).collect())
@@ -115,7 +114,6 @@ impl Catalog {
     }
 
     /// The same, or that of the only cluster which has this timeline.
-    #[doc(hidden)]
     pub async fn open_with_line(
         args: &ArchiveArgs,
         line: Option<Timeline>,
@@ -149,7 +147,6 @@ impl Catalog {
     }
 
     /// What it says about its cluster.
-    #[doc(hidden)]
     pub async fn labels(&self) -> Result<BTreeSet<ArchiveLabel>, ExitError> {
         Ok(self.store.labels(self.cluster).await?)
     }

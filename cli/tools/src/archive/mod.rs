@@ -12,9 +12,3 @@ mod runs;
 pub mod timelines;
 
 pub use replay::{AppliedEntry, MomentReader, Position};
-
-/// The released names of [`timelines`].
-#[deprecated(note = "use `timelines`")]
-pub mod lines {
-    pub use super::timelines::{TimelineChoice as LineChoice, parse_timeline as parse_line};
-}

@@ -177,7 +177,6 @@ impl TimelineSpan {
 
 impl Catalog {
     /// Whose archive it is, and from when to when.
-    #[doc(hidden)]
     pub async fn summary(&self) -> Result<ArchivedCluster, ExitError> {
         let labels = self.labels().await?;
         let here = ArchiveLabel::of_url(&self.store.to_string());

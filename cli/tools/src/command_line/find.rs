@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn commands_beyond_etcds_take_no_abbreviation_away() {
-        let mut names = ETCDCTL.map(|line| line.split(' ').next().unwrap_or(line)).to_vec();
+        let mut names: Vec<_> = ETCDCTL.iter().filter_map(|line| line.split(' ').next()).collect();
         names.dedup();
         let tool = Command::new("etcdctl").subcommands(names.into_iter().map(Command::new));
         let tool = super::super::shaped(tool);

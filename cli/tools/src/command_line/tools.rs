@@ -1,26 +1,15 @@
 //! The commands of etcd's tools, so that each program can name another one that has what it lacks.
 
 /// The commands of etcdctl, in alphabetical order.
-#[must_use]
-pub fn etcdctl_commands() -> Vec<&'static str> {
-    let added = [
-        "autopilot quarantine delete",
-        "autopilot quarantine list",
-        "autopilot quarantine restore",
-        "shadow status",
-    ];
-    let mut all = [&ETCDCTL[..], &added].concat();
-    all.sort_unstable();
-    all
-}
-
-/// Those of version 0.2.0. Its length is part of its type, so only [`etcdctl_commands`] grows.
-pub const ETCDCTL: [&str; 58] = [
+pub const ETCDCTL: &[&str] = &[
     "alarm disarm",
     "alarm list",
     "auth disable",
     "auth enable",
     "auth status",
+    "autopilot quarantine delete",
+    "autopilot quarantine list",
+    "autopilot quarantine restore",
     "autopilot recover",
     "autopilot status",
     "check datascale",
@@ -61,6 +50,7 @@ pub const ETCDCTL: [&str; 58] = [
     "role grant-permission",
     "role list",
     "role revoke-permission",
+    "shadow status",
     "snapshot save",
     "top",
     "txn",
@@ -77,7 +67,7 @@ pub const ETCDCTL: [&str; 58] = [
 ];
 
 /// The commands of etcdutl, in alphabetical order.
-pub const ETCDUTL: [&str; 20] = [
+pub const ETCDUTL: &[&str] = &[
     "archive changes",
     "archive prune",
     "archive restore",
@@ -106,7 +96,7 @@ pub(super) fn elsewhere(tool: &str, names: &[&str]) -> Option<String> {
     let is_named = |command: &&str| {
         command.strip_prefix(&*name).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
     };
-    let tools: [(&str, &[&str]); 2] = [("etcdctl", &etcdctl_commands()), ("etcdutl", &ETCDUTL)];
+    let tools = [("etcdctl", ETCDCTL), ("etcdutl", ETCDUTL)];
     let mut others = tools.into_iter().filter(|(other, _)| *other != tool);
     let (other, _) = others.find(|(_, commands)| commands.iter().any(is_named))?;
     Some(format!("{other} {name}"))

@@ -26,7 +26,6 @@ pub fn integer(text: &str) -> Result<i64, String> {
 }
 
 /// Go's `strconv.ParseInt` with a given base.
-#[doc(hidden)]
 pub fn integer_in(text: &str, radix: u32) -> Result<i64, String> {
     i64::from_str_radix(text, radix).map_err(|error| match error.kind() {
         IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => {
@@ -68,7 +67,6 @@ fn number(digits: &str) -> Result<i128, &'static str> {
 }
 
 /// What [`duration()`] makes of a negative duration.
-#[doc(hidden)]
 pub const NEGATIVE: Duration = Duration::from_nanos(1);
 
 /// Go's `time.ParseDuration`. A negative duration becomes the shortest positive one, which is over
