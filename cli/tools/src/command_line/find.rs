@@ -31,8 +31,8 @@ pub(super) fn find<'a>(tool: &'a Command, words: &[OsString]) -> Found<'a> {
 }
 
 /// Commands that etcd's tools lack. They make no abbreviation ambiguous that etcd's tools know.
-const BEYOND_ETCD: [&str; 8] =
-    ["archive", "autopilot", "console", "inspect", "ls", "put-back", "top", "usage"];
+const BEYOND_ETCD: [&str; 9] =
+    ["archive", "autopilot", "console", "inspect", "ls", "put-back", "shadow", "top", "usage"];
 
 /// A subcommand by its name, or by a beginning that no other one has.
 fn subcommand<'a>(command: &'a Command, word: &OsString) -> Option<&'a Command> {
