@@ -381,7 +381,7 @@ fn the_modules_of_the_server_import_one_way() {
 }
 
 /// The modules of `member`, in the same way.
-const MEMBER_MODULES: [&str; 13] = [
+const MEMBER_MODULES: [&str; 12] = [
     "archive",
     "config",
     "runtime",
@@ -394,7 +394,6 @@ const MEMBER_MODULES: [&str; 13] = [
     "listen",
     "driver",
     "startup",
-    "compat",
 ];
 
 /// Each import names a module that comes before, and no re-export, which could hide where an item stands.

@@ -31,7 +31,6 @@
 #![cfg(target_os = "linux")]
 
 mod clock;
-mod deprecated;
 mod direct_log;
 mod disk;
 mod executor;
@@ -45,9 +44,5 @@ mod tests;
 pub use disk::ring_lane;
 #[doc(hidden)]
 pub use executor::{executor_descriptors, reserve_rings};
-pub use keel_server::Ready;
 pub use probe::probe;
-pub use run::{resume, resume_member, serve};
-
-#[allow(deprecated, reason = "programs that use them are told")]
-pub use deprecated::{Lent, run};
+pub use run::serve;

@@ -1,12 +1,13 @@
 //! Cluster discovery, which runs before the server starts. The members may register hours apart, so
 //! the log says which of them are missing.
 
-use crate::clock::Clock;
-use crate::net::{TcpNet, TokioHost};
+use crate::net::TokioHost;
 use crate::run::stop_on_signals;
 use keel_core::NodeId;
 use keel_host::tls::Connector;
 use keel_host::{Failure, Stop, signals};
+use keel_machine::clock::Clock;
+use keel_machine::net::TcpNet;
 use keel_process::{executor, open_logger};
 use keel_server::config::LogConfig;
 use keel_server::registry::Registry;

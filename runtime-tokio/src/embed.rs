@@ -1,42 +1,17 @@
-//! A server inside a program, as etcd's package `embed` is for programs in Go: for tests, and for
-//! programs that bring their own store.
+//! A server inside a program, as etcd's package `embed` is for programs in Go.
 //!
-//! ```
-//! use keel_proto::messages::pb::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient};
-//! use keel_runtime_tokio::embed::{Config, Server};
-//! use tonic::transport::Endpoint;
-//!
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! // On free ports, with data in a temporary directory.
-//! let server = Server::start(Config::default())?;
-//!
-//! // Any client of etcd will do.
-//! let connection = Endpoint::new(server.client_urls()[0].clone())?.connect().await?;
-//! let mut kv = KvClient::new(connection);
-//! let (key, value) = ("greeting".into(), "hello".into());
-//! kv.put(PutRequest { key, value, ..Default::default() }).await?;
-//! let get = RangeRequest { key: "greeting".into(), ..Default::default() };
-//! let found = kv.range(get).await?.into_inner();
-//! assert_eq!(found.kvs[0].value, "hello");
-//!
-//! server.stop_async().await?;
-//! # Ok(())
-//! # }
-//! ```
-//!
-//! A server has threads of its own, so the program may be asynchronous or not, and may run several
-//! servers. Nothing that belongs to the process is touched: no signal, no standard stream, no
-//! environment variable.
+//! [`Server::start`] takes a [`Config`], whose values mean what the flags of the same names do. Nothing that belongs to
+//! the process is touched: no signal, no standard stream, no environment variable.
 
 mod config;
 
-use crate::clock::Clock;
-use crate::net::{TcpNet, TokioHost};
+use crate::net::TokioHost;
 use crate::run::{Running, spawn_shard};
 use config::{ChosenConfig, with_initial_cluster};
 pub use config::{Config, log_to};
 use keel_host::{Failure, FailureKind, Logger, Stop};
+use keel_machine::clock::Clock;
+use keel_machine::net::TcpNet;
 use keel_process::executor;
 use keel_server::telemetry::metrics::Process;
 use keel_server::{self, Handle, Metrics, Ready, ServerParts, lifecycle_log};
@@ -101,7 +76,8 @@ impl Server {
         &self.config
     }
 
-    /// Sends requests to the server without a connection.
+    /// Sends requests to the server without a connection, in the types of `keel-server`.
+    #[doc(hidden)]
     #[must_use]
     pub fn handle(&self) -> &Handle {
         &self.handle
@@ -271,7 +247,7 @@ impl EmbeddedParts {
         let (tls, local) = (config.tls.to_peers.clone(), config.local_peer_address());
         let parts = ServerParts {
             host: TokioHost { net: TcpNet, clock: Clock::machine(), tls, local },
-            disk: MapDisk::open(dir, config.backend)?,
+            disk: Box::new(MapDisk::open(dir, config.backend)?),
             seed: keel_process::seed()?,
             logger,
             metrics,
@@ -285,7 +261,7 @@ impl EmbeddedParts {
             biased;
             // A member that joins may wait for the others.
             () = stop.triggered() => return Ok(()),
-            server = keel_server::start_with_handover(config, parts,None, spawn_shard) => server?,
+            server = keel_server::start(config, parts, None, spawn_shard) => server?,
         };
         // The program may have given up.
         let _ = started.send(server.handle.clone());

@@ -1,10 +1,11 @@
 //! A readiness check for container images that contain no other program.
 
-use crate::clock::Clock;
-use crate::net::{TcpNet, TokioHost};
+use crate::net::TokioHost;
 use keel_host::connect::connect_to_url;
 use keel_host::tls::{HTTP2, is_alert};
 use keel_host::{Failure, Time, http1};
+use keel_machine::clock::Clock;
+use keel_machine::net::TcpNet;
 use keel_process::executor;
 use keel_server::config::{Listen, ListenAddress};
 use keel_server::{Config, Traffic};

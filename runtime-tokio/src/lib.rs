@@ -1,116 +1,77 @@
-//! The tokio runtime: sockets, clock and threads for the server.
+//! Runs a keel server inside your program: for tests that need a real etcd, and for programs that bring their own
+//! store.
 //!
-//! ```text
-//!   shard 0..n  serve ─► Services ───────► Handle ──inbox──► driver (shard 0) ─► core::Node
-//!                 ▲                                            │  │  │  │
-//!                 └── hub ◄── Arc<Batch> ──────────────────────┘  │  │  └─► logger (stderr)
-//!                                                                 │  └─► disk (two threads),
-//!                                                                 │      recorder (optional)
-//!   peers ◄── links: queues, readers, posts, snapshots ◄──────────┘
-//!     └─────► peers' port (shard 0) ─► PeerServices ──────── PeerInput ──► driver
+//! ```
+//! use keel_proto::messages::pb::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient};
+//! use keel_runtime_tokio::embed::{Config, Server};
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! // On free ports, with its data in a temporary directory. The call returns when the server serves.
+//! let server = Server::start(Config::default())?;
+//!
+//! // Any client of etcd will do. This one is from the crate `keel-proto`.
+//! let endpoint = tonic::transport::Endpoint::new(server.client_urls()[0].clone())?;
+//! let mut kv = KvClient::new(endpoint.connect().await?);
+//! kv.put(PutRequest { key: "greeting".into(), value: "hello".into(), ..Default::default() }).await?;
+//! let found = kv.range(RangeRequest { key: "greeting".into(), ..Default::default() }).await?;
+//! assert_eq!(found.into_inner().kvs[0].value, "hello");
+//!
+//! server.stop_async().await?;
+//! # Ok(())
+//! # }
 //! ```
 //!
-//! A shard is a thread with a current-thread executor. All shards accept on the same port, and a
-//! connection is served by the shard that has the fewest connections when it is accepted. Shard 0
-//! also runs the driver, so a machine with one core needs no second thread. What happens there is
-//! the same on each runtime and in [`keel_server`]. Only [`net::Net`], [`disk::Disk`] and a
-//! simulated clock's [`clock::ClockSpeed`] are traits: the simulator calls [`start`] with its own,
-//! and everything else is the code of production.
+//! It is the server of the program `etcd`, on tokio threads of its own. So your program may be asynchronous or not, and
+//! may run several servers. It runs on Linux and, for development, on macOS.
 //!
-//! [`embed`] is for programs that have a server inside.
+//! | to | use |
+//! |---|---|
+//! | start and stop a server, or a whole cluster | [`embed::Server`] |
+//! | choose its directory, URLs, timing and limits | [`embed::Config`] |
+//! | serve with TLS | [`embed::Config::tls`], with credentials from the module `tls` of the crate `keel-host` |
+//! | see its log | [`embed::log_to`] |
+//! | tell why it has failed | [`Failure::kind`] |
 //!
-//! It also exports what a program needs of [`keel_storage`] and [`keel_process`], so that one
-//! dependency is enough.
-//!
-//! The server runs on Linux and, for development, on macOS; the tools also on Windows.
+//! `runtime-tokio/examples/embedded.rs` is a whole program, with TLS and with advice for each kind of failure.
 
-pub mod offline;
+#![cfg(unix)]
 
+mod discovery;
+pub mod embed;
+mod health;
+mod net;
+mod run;
+mod startup;
+#[cfg(test)]
+mod tests;
+mod timer;
+
+pub use keel_core::node::AutoCompaction;
 pub use keel_host::logger::{Level, LogFormat};
 pub use keel_host::{Failure, FailureKind, Logger};
-pub use keel_machine::connect::{ClientHost, connect, connect_as_client};
-pub use keel_storage::{
-    DataDir, EtcdDir, LOCK_FILE, WAL_STAND_IN, is_stand_in_file, object_storage, portable,
-};
+pub use keel_server::config::InitialMembership;
 
-/// The server's clock.
-pub mod clock {
-    pub use keel_machine::clock::{Clock, ClockSpeed};
-}
-
-/// The archive of a cluster: its objects, and the thread of a server that writes it.
-pub mod archive {
-    #[cfg(unix)]
-    pub use keel_process::ObjectArchive;
-    pub use keel_storage::ArchiveStore;
-}
-
-cfg_select! {
-    unix => {
-        mod discovery;
-        pub mod embed;
-        mod health;
-        pub mod net;
-        mod proxy_port;
-        mod run;
-        mod startup;
-        #[cfg(test)]
-        mod tests;
-        mod timer;
-
-        pub use discovery::meet;
-        pub use health::ask_ready;
-        pub use keel_process::{
-            InitDaemon, Recorder, ServerSetup, aside, in_both_families, listen_address, start_audit_log,
-            use_all_descriptors,
-        };
-        pub use keel_server::config::{
-            CommitMethod, CompactionPace, Config, CorruptionChecks, InitialMembership, Limits, Listen, LogConfig,
-            LogOutput, RecorderConfig, Rotation,
-        };
-        pub use keel_storage::disk;
-        pub use net::TokioHost;
-        pub use proxy_port::attend;
-        pub use run::{Running, World, resume, resume_member, run, start, start_with_recorder};
-        pub use startup::StartupThread;
-    }
-    _ => {}
-}
-
-/// The names that [`Config`] and its parts had in commit 5aaa49b.
-#[cfg(unix)]
-#[allow(missing_docs, reason = "it stands at the new names")]
-mod renamed {
-    #[deprecated(note = "renamed to `CommitMethod`")]
-    pub type Backend = super::CommitMethod;
-    #[deprecated(note = "renamed to `CorruptionChecks`")]
-    pub type Checks = super::CorruptionChecks;
-    #[deprecated(note = "renamed to `InitialMembership`")]
-    pub type Initial = super::InitialMembership;
-    #[deprecated(note = "renamed to `Logger`")]
-    pub type Journal = super::Logger;
-    #[deprecated(note = "renamed to `LogConfig`")]
-    pub type Log = super::LogConfig;
-    #[deprecated(note = "renamed to `RecorderConfig`")]
-    pub type Recording = super::RecorderConfig;
-    #[deprecated(note = "renamed to `ServerSetup`")]
-    pub type Ground = super::ServerSetup;
-}
-
-#[cfg(unix)]
-#[allow(deprecated, reason = "programs that use them are told")]
+/// What keel's own programs need of the runtime. It may change with any release.
+///
+/// ```text
+///   shard 0..n  serve ─► Services ───────► Handle ──inbox──► driver (shard 0) ─► core::Node
+///                 ▲                                            │  │  │  │
+///                 └── hub ◄── Arc<Batch> ──────────────────────┘  │  │  └─► logger (stderr)
+///                                                                 │  └─► disk (two threads),
+///                                                                 │      recorder (optional)
+///   peers ◄── links: queues, readers, posts, snapshots ◄──────────┘
+///     └─────► peers' port (shard 0) ─► PeerServices ──────── PeerInput ──► driver
+/// ```
+///
+/// A shard is a thread with a current-thread executor. Shard 0 also runs the driver, so a machine with one core needs
+/// no second thread. What happens there is the same on each runtime, and in `keel-server`. The program `etcd` calls
+/// `serve`. The simulator calls `start` with a network, a disk and a clock of its own.
 #[doc(hidden)]
-pub use renamed::{Backend, Checks, Ground, Initial, Journal, Log, Recording};
-
-/// A program with a server inside, written against a released version, compiles and prints the same.
-#[cfg(doctest)]
-#[doc = concat!(
-    "```standalone_crate\n",
-    include_str!("../tests/released/embedded.rs"),
-    r#"
-// Takes the place of the standard one above.
-#[macro_export]
-macro_rules! println { ($($words:tt)*) => { assert_eq!(format!($($words)*), "inside 2") } }
-```"#
-)]
-struct Released;
+pub mod internal {
+    pub use crate::discovery::meet;
+    pub use crate::health::ask_ready;
+    pub use crate::net::TokioHost;
+    pub use crate::run::{Running, World, serve, start};
+    pub use crate::startup::StartupThread;
+}

@@ -1,13 +1,12 @@
 //! The network that a server uses: the machine's TCP, or the simulator's.
 
-use crate::clock::Clock;
 use crate::timer::MovableTimer;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use keel_host::tls::Connector;
 use keel_host::{BoxedTask, Host, Logger};
-pub use keel_machine::net::{Connected, MachineListener, Net, TcpNet};
+use keel_machine::clock::Clock;
+use keel_machine::net::{Connected, Net, TcpNet};
 use keel_process::usage::{self, Supervisor};
-pub use keel_server::Listener;
 use keel_server::ServerRuntime;
 use keel_server::config::ListenAddress;
 use keel_wire::messages::urls::socket_path;

@@ -1,19 +1,20 @@
 //! Starts servers on tokio: in production with the machine's sockets, disk, clock and threads.
 
-use crate::clock::Clock;
-use crate::net::{Net, TcpNet, TokioHost};
+use crate::net::TokioHost;
 use crate::startup::adopt;
 use keel_host::disk::CommitMethod;
+use keel_host::storage::Storage;
 use keel_host::{Failure, Logger, Stop, signals};
+use keel_machine::clock::Clock;
+use keel_machine::net::{Net, TcpNet};
 use keel_process::executor;
 use keel_process::{InitDaemon, Recorder, ServerSetup};
-use keel_server::config::MemberConfig;
 use keel_server::startup::{Handover, Startup};
 use keel_server::telemetry::metrics::Process;
 use keel_server::{
     self, Config, Handle, Metrics, OpenRecorder, RunningServer, ServerParts, Shard, lifecycle_log,
 };
-use keel_storage::disk::{Disk, MapDisk};
+use keel_storage::disk::MapDisk;
 use rustix::process::{Resource, getrlimit};
 use serde_json::Value;
 use std::sync::Arc;
@@ -22,17 +23,19 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::{JoinError, JoinHandle, LocalSet};
 
 /// What a server runs on: the machine, or a simulated one.
-pub struct World<N, D> {
+pub struct World<'a, N> {
     /// The network.
     pub net: N,
     /// The disk.
-    pub disk: D,
+    pub disk: Box<dyn Storage>,
     /// The clock.
     pub clock: Clock,
     /// The seed of the core's randomness.
     pub seed: u64,
     /// The server's log.
-    pub journal: Logger,
+    pub logger: Logger,
+    /// Opens the flight recorder.
+    pub recorder: OpenRecorder<'a>,
     /// Notifies the init daemon when the server is ready.
     pub init: InitDaemon,
 }
@@ -46,10 +49,7 @@ pub struct Running {
 
 impl Running {
     /// Runs a server that has started.
-    pub(crate) fn new<N: Net, D: Disk>(
-        stop: Stop,
-        server: RunningServer<TokioHost<N>, D>,
-    ) -> Running {
+    pub(crate) fn new<N: Net>(stop: Stop, server: RunningServer<TokioHost<N>>) -> Running {
         let handle = server.handle.clone();
         Running { handle, stop, task: tokio::task::spawn_local(server.run()) }
     }
@@ -66,7 +66,6 @@ impl Running {
     }
 
     /// What stops the server while another task waits for its end.
-    #[doc(hidden)]
     #[must_use]
     pub fn stopper(&self) -> Stop {
         self.stop.clone()
@@ -87,74 +86,25 @@ impl Running {
 /// # Errors
 ///
 /// If recovery finds damage on the disk.
-pub async fn start<N: Net, D: Disk>(
-    config: Config,
-    world: World<N, D>,
-) -> Result<Running, Failure> {
-    start_with_recorder(config.into(), world, None).await
-}
-
-/// [`start`] with a recorder in place of the configured one, which needs real files.
-#[doc(hidden)]
-pub async fn start_with_recorder<N: Net, D: Disk>(
-    config: MemberConfig,
-    world: World<N, D>,
-    recorder: Option<OpenRecorder<'_>>,
-) -> Result<Running, Failure> {
+pub async fn start<N: Net>(config: Config, world: World<'_, N>) -> Result<Running, Failure> {
     let beside = |shard: Shard<TokioHost<N>>| {
         tokio::task::spawn_local(shard.run());
         Ok(())
     };
-    launch(Arc::new(config), world, Metrics::new(), None, recorder, beside).await
+    launch(&Arc::new(config), world, Metrics::new(), None, beside).await
 }
 
-/// Serves until SIGTERM or SIGINT, then stops gracefully. Blocks the thread that calls it.
+/// Serves until SIGTERM or SIGINT, then stops gracefully. Blocks the calling thread. The process has opened its log,
+/// handles signals, and has a [`StartupThread`](crate::startup::StartupThread).
 ///
 /// # Errors
 ///
-/// If the server cannot start, or fails. A [`Failure`] prints as one line for the operator; the
-/// process then exits with code 1.
-pub fn run(config: Config) -> Result<(), Failure> {
-    signals::exit_on_signals()?;
-    let setup = ServerSetup::prepare(&config)?;
-    run_prepared(config.into(), setup, None)
-}
-
-/// Like [`run`], in a process that has opened its log, handles signals, and has a
-/// [`StartupThread`](crate::StartupThread).
-///
-/// # Errors
-///
-/// As [`run`].
-pub fn resume(config: Config, logger: Logger, startup: Startup) -> Result<(), Failure> {
-    let mut config = MemberConfig::from(config);
-    config.owns_process = true;
-    resume_member(config, logger, startup)
-}
-
-/// [`resume`], with all settings.
-#[doc(hidden)]
-pub fn resume_member(
-    config: MemberConfig,
-    logger: Logger,
-    startup: Startup,
-) -> Result<(), Failure> {
-    let setup = ServerSetup::resume_member(&config, logger)?;
-    run_prepared(config, setup, Some(Handover { startup, adopt }))
-}
-
-fn run_prepared(
-    config: MemberConfig,
-    setup: ServerSetup,
-    handover: Option<Handover<TokioHost<TcpNet>>>,
-) -> Result<(), Failure> {
-    let ServerSetup { logger, dir, seed, init } = setup;
-    let disk = MapDisk::open(dir, config.backend)?;
-    log_commit_method(&logger, config.backend, disk.method());
-    let world =
-        World { net: TcpNet, disk, clock: Clock::machine(), seed, journal: logger.clone(), init };
-    let runtime = executor()?;
-    let result = LocalSet::new().block_on(&runtime, serve(Arc::new(config), world, handover));
+/// If the server cannot start, or fails. A [`Failure`] prints as one line for the operator; the process then exits
+/// with the failure's code.
+pub fn serve(config: Config, logger: Logger, startup: Startup) -> Result<(), Failure> {
+    let setup = ServerSetup::prepare(&config, logger.clone())?;
+    let config = Arc::new(config);
+    let result = LocalSet::new().block_on(&executor()?, run_first_shard(&config, setup, startup));
     logger.flush();
     result
 }
@@ -173,49 +123,59 @@ fn log_commit_method(logger: &Logger, asked: CommitMethod, chosen: CommitMethod)
 }
 
 /// Runs a production server on the thread of shard 0.
-async fn serve(
-    config: Arc<MemberConfig>,
-    world: World<TcpNet, MapDisk>,
-    handover: Option<Handover<TokioHost<TcpNet>>>,
+async fn run_first_shard(
+    config: &Arc<Config>,
+    setup: ServerSetup,
+    startup: Startup,
 ) -> Result<(), Failure> {
-    let logger = world.journal.clone();
+    let ServerSetup { logger, dir, seed, init } = setup;
+    let disk = MapDisk::open(dir, config.backend)?;
+    log_commit_method(&logger, config.backend, disk.method());
+    let world = World {
+        net: TcpNet,
+        disk: Box::new(disk),
+        clock: Clock::machine(),
+        seed,
+        logger: logger.clone(),
+        recorder: &|run, epoch| Recorder::recorder(config, run, epoch, &logger),
+        init,
+    };
     let metrics = Metrics::new();
     // Metrics of the process are registered only here: simulated members share one process.
     metrics.register(Process::default());
-    let running = launch(Arc::clone(&config), world, metrics, handover, None, spawn_shard).await?;
+    let handover = Handover { startup, adopt };
+    let running = launch(config, world, metrics, Some(handover), spawn_shard).await?;
     let signals = tokio::task::spawn_local(stop_on_signals(running.stop.clone(), logger.clone())?);
     let result = running.ended().await;
     signals.abort();
-    lifecycle_log::closed(&logger, &config);
+    lifecycle_log::closed(&logger, config);
     result
 }
 
 /// Starts a server on this thread; `place` gives every further shard a thread of its own.
-async fn launch<N: Net, D: Disk>(
-    config: Arc<MemberConfig>,
-    world: World<N, D>,
+async fn launch<N: Net>(
+    config: &Arc<Config>,
+    world: World<'_, N>,
     metrics: Metrics,
     handover: Option<Handover<TokioHost<N>>>,
-    recorder: Option<OpenRecorder<'_>>,
     place: impl Fn(Shard<TokioHost<N>>) -> Result<(), Failure>,
 ) -> Result<Running, Failure> {
-    let World { net, disk, clock, seed, journal: logger, init } = world;
+    let World { net, disk, clock, seed, logger, recorder, init } = world;
     let stop = Stop::new();
     let (tls, local) = (config.tls.to_peers.clone(), config.local_peer_address());
-    let configured = |run, epoch| Recorder::recorder(&config, run, epoch, &logger);
     let parts = ServerParts {
         host: TokioHost { net, clock, tls, local },
         disk,
         seed,
-        logger: logger.clone(),
+        logger,
         metrics,
-        recorder: recorder.unwrap_or(&configured),
+        recorder,
         descriptors: getrlimit(Resource::Nofile).current,
         ready: Box::new(move || init.notify()),
         stop: stop.clone(),
         cut: Stop::new(),
     };
-    Ok(Running::new(stop, keel_server::start_member(&config, parts, handover, place).await?))
+    Ok(Running::new(stop, keel_server::start(config, parts, handover, place).await?))
 }
 
 /// Runs a shard on a thread of its own.

@@ -1,13 +1,14 @@
 //! The thread that has the clients' ports until the member is ready, whichever runtime that has. See
 //! [`keel_server::startup`].
 
-use crate::net::{Listener, MachineListener, Net, TcpNet, TokioHost};
+use crate::net::TokioHost;
 use keel_host::{BoxedTask, Failure, Logger};
+use keel_machine::net::{MachineListener, Net, TcpNet};
 use keel_process::{claim_ports, executor};
 use keel_server::startup::{
     AdoptedPort, OpenPort, Startup, connections_per_port, may_ask_for_page,
 };
-use keel_server::{Config, Traffic};
+use keel_server::{Config, Listener, Traffic};
 use rustix::net::{RecvFlags, recv};
 use rustix::process::{Resource, getrlimit};
 use std::collections::VecDeque;

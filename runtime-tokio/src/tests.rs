@@ -1,7 +1,6 @@
 //! The shared HTTP server with a small test service, over real sockets on the loopback interface.
 
-use crate::clock::Clock;
-use crate::net::{Listener, Net, TcpNet, TokioHost};
+use crate::net::TokioHost;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
@@ -9,10 +8,12 @@ use hyper::body::Incoming;
 use hyper::client::conn;
 use hyper_util::rt::TokioIo;
 use keel_host::{Logger, Spawner, Stop};
+use keel_machine::clock::Clock;
+use keel_machine::net::{Net, TcpNet};
 use keel_server::api::RequestBody;
 use keel_server::config::{Level, Limits, LogFormat};
 use keel_server::telemetry::audit::ClientInfo;
-use keel_server::{HttpServer, serve_alone};
+use keel_server::{HttpServer, Listener, serve_alone};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

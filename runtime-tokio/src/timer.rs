@@ -1,7 +1,7 @@
 //! A timer for the server's loops.
 
-use crate::clock::Clock;
 use keel_core::Instant;
+use keel_machine::clock::Clock;
 use keel_server::DeadlineTimer;
 use std::future::pending;
 use std::pin::Pin;

@@ -13,9 +13,9 @@ pub use runtime::why_not_glommio;
 use backups::StoredBackups;
 use keel_host::{FailureKind, Logger, signals};
 use keel_process::parser::{self, CheckedConfig, Invocation, Options, Settings, autopilot};
-use keel_runtime_tokio::StartupThread;
+use keel_runtime_tokio::internal::StartupThread;
 use keel_server::api::VERSION;
-use keel_server::config::MemberConfig;
+use keel_server::config::Config;
 use keel_server::lifecycle_log;
 use keel_tools::exit::{ExitError, exit_code};
 use keel_tools::stdout::print;
@@ -48,7 +48,7 @@ fn run(arguments: impl Iterator<Item = OsString>, only_checks: bool) -> Result<(
         Invocation::Help => print(parser::help().as_bytes()),
         Invocation::Version => print(version().as_bytes()),
         Invocation::Health(settings) => {
-            Ok(keel_runtime_tokio::ask_ready(checked(&settings)?.for_health_check())?)
+            Ok(keel_runtime_tokio::internal::ask_ready(checked(&settings)?.for_health_check())?)
         }
         Invocation::Serve(settings) => {
             let settings = parser::advertised(*settings);
@@ -80,7 +80,7 @@ fn serve(settings: &Settings, checked: Result<CheckedConfig, ExitError>) -> Resu
 fn serve_logged(
     mut options: Options,
     runtime: Runtime,
-    mut config: MemberConfig,
+    mut config: Config,
     logger: &Logger,
 ) -> Result<(), ExitError> {
     signals::log_and_exit_on_signals(logger.clone())?;
@@ -96,7 +96,7 @@ fn serve_logged(
     autopilot::complete(&options, &mut config, logger)?;
     let shadow = shadow::begin(&mut options, &config, logger)?;
     if shadow.is_some() || discovery::find_members(&mut options)? {
-        let logged = config.base.remarks;
+        let logged = config.remarks;
         (_, config) = prepared(&CheckedConfig::of_options(options)?)?;
         config.shadow = shadow;
         config.remarks.retain(|line| !logged.contains(line));
@@ -113,7 +113,7 @@ fn serve_logged(
 }
 
 /// The runtime, and the server's configuration.
-fn prepared(checked: &CheckedConfig) -> Result<(Runtime, MemberConfig), ExitError> {
+fn prepared(checked: &CheckedConfig) -> Result<(Runtime, Config), ExitError> {
     let mut config = checked.with_certificates()?;
     Ok((Runtime::of(checked.options.runtime, &mut config)?, config))
 }

@@ -5,7 +5,6 @@ use keel_host::{Failure, Logger};
 use keel_process::parser::RuntimeChoice;
 use keel_process::usage::count_descriptors;
 use keel_server::Config;
-use keel_server::config::MemberConfig;
 use keel_server::startup::Startup;
 use keel_tools::exit::ExitError;
 use rustix::process::{Resource, getrlimit};
@@ -107,14 +106,14 @@ impl Runtime {
     /// Serves until it is stopped.
     pub(super) fn run(
         self,
-        config: MemberConfig,
+        config: Config,
         logger: Logger,
         startup: Startup,
     ) -> Result<(), Failure> {
         match self {
-            Runtime::Tokio => keel_runtime_tokio::resume_member(config, logger, startup),
+            Runtime::Tokio => keel_runtime_tokio::internal::serve(config, logger, startup),
             #[cfg(has_glommio)]
-            Runtime::Glommio => keel_runtime_glommio::resume_member(config, logger, startup),
+            Runtime::Glommio => keel_runtime_glommio::serve(config, logger, startup),
         }
     }
 }

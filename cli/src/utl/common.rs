@@ -4,7 +4,7 @@ use keel_core::archive::Timeline;
 use keel_core::command::AlarmKind;
 use keel_host::Logger;
 use keel_host::logger::{Level, LogFormat};
-use keel_runtime_tokio::clock::Clock;
+use keel_machine::clock::Clock;
 use keel_storage::encryption::Identities;
 use keel_tools::archive::catalog::{ArchiveArgs, Catalog};
 use keel_tools::decryption;

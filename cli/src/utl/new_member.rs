@@ -6,7 +6,8 @@ use keel_core::members::Cluster;
 use keel_core::node::begin_anew;
 use keel_core::storage::planner::FileOptions;
 use keel_core::{Checkpoint, Keys, NodeId, Term, Write};
-use keel_runtime_tokio::offline::advertised_as_listed;
+use keel_host::advertised_as_listed;
+use keel_machine::connect::ClientHost;
 use keel_storage::LOCK_FILE;
 use keel_storage::offline::NewDataDir;
 use keel_tools::exit::ExitError;
@@ -95,7 +96,7 @@ impl NewMember {
         advertised.sort();
         let initial = InitialCluster::parse(&args.initial_cluster)?;
         let listed = initial.urls_of(name)?;
-        advertised_as_listed(name, &advertised, listed).await?;
+        advertised_as_listed(&ClientHost::new(None), name, &advertised, listed).await?;
         let token = &args.initial_cluster_token;
         let cluster = initial.cluster(token)?;
         let data_dir = match args.data_dir.is_empty() {

@@ -4,7 +4,6 @@ use crate::damage::listing;
 use crate::restore::{hash, hashkv};
 use crate::{fixtures, with_dir};
 use bytes::Bytes;
-use keel_storage::{EtcdDir, LockWait, import_etcd_files};
 use keel_testing::calls::{ask, get, put_request};
 use keel_testing::server::{Server, alone};
 use keel_testing::tool::etcdutl;
@@ -71,22 +70,6 @@ fn without_the_way_back_it_goes_on_where_etcd_stopped_and_keeps_the_originals() 
         let kept = listing(&dir.join("data/member.etcd-1"));
         assert_eq!(strip(kept, "member.etcd-1"), strip(originals, "member"));
         assert!(!dir.join("data/import.tmp").exists());
-    });
-}
-
-#[test]
-fn a_program_may_import_before_a_server_starts() {
-    with_dir(async |dir| {
-        let (data, logger) = (dir.join("data"), keel_host::Logger::silent());
-        fixtures::data_dir_with(&data, &plain(), &puts(20), 20);
-        let expected = hashkv(dir, "data");
-        import_etcd_files(&data, None, LockWait::Short, &logger)
-            .await
-            .expect("etcd's files are intact");
-        assert!(data.join("member.etcd-1/snap/db").exists());
-        let server = started(dir).await;
-        assert_eq!(hash(server.endpoint()).await, expected);
-        assert!(!EtcdDir::of(&data, None).is_there());
     });
 }
 

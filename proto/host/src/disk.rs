@@ -1,11 +1,5 @@
 //! What all disks have in common: completions, failures, and the lane in which a real one writes its log.
 
-mod compat;
-
-pub use compat::{Disk, PolledDisk, carry_out};
-#[doc(hidden)]
-pub use compat::{Released, into_storage};
-
 use crate::{Failure, REPAIR_ADVICE};
 use keel_core::storage::disk::{Damage, DiskOp, File, Lane};
 use std::path::Path;
@@ -47,16 +41,10 @@ pub enum CommitMethod {
 /// Executes the log's plans on a real disk: each runtime may wait for a device in its own way.
 /// Plans complete in the order of their submission.
 pub trait LogLane: fmt::Debug {
-    /// Whether the lane writes the next plan's batches itself.
-    #[deprecated(note = "a lane gets all operations of a plan")]
-    fn writes(&self) -> bool {
-        false
-    }
-
     /// Queues the operations of a plan, or the error with which it has failed already.
     fn submit(&mut self, plan: u64, rest: Result<Vec<DiskOp>, DiskFailure>);
 
-    /// See [`overlaps_commits`](crate::storage::Disk::overlaps_commits).
+    /// See [`overlaps_commits`](crate::storage::Storage::overlaps_commits).
     #[doc(hidden)]
     fn overlaps_commits(&self) -> bool {
         false

@@ -1,5 +1,5 @@
 //! What a server needs from its machine, as traits that a runtime and the simulator implement ([`Host`],
-//! [`Time`], [`disk::Disk`]), and what builds on them: the log, DNS, connections, [`tls`], signals, and errors
+//! [`Time`], [`storage::Storage`]), and what builds on them: the log, DNS, connections, [`tls`], signals, and errors
 //! for an operator.
 
 // What only the server calls is unused elsewhere.

@@ -1,4 +1,4 @@
-//! The copies that [`set_aside`](crate::storage::Directory::set_aside) has left.
+//! The copies that [`set_aside`](crate::storage::Storage::set_aside) has left.
 
 use crate::disk::DiskFailure;
 use tokio::sync::oneshot;

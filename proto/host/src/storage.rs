@@ -1,5 +1,5 @@
-//! Where a member keeps its data, as one small trait for each job. None has a default, so a real disk and a
-//! simulated one cannot differ because one of them has forgotten a method.
+//! Where a member keeps its data, on a real disk or a simulated one. No method has a default, so the two cannot
+//! differ because one of them has forgotten a method.
 
 use crate::disk::{Completion, DiskFailure};
 use crate::etcd_files::EtcdFiles;
@@ -23,22 +23,19 @@ use tokio::sync::oneshot;
 /// Work with a spill, which blocks on the disk. It needs no particular executor.
 pub type SpillJob = Box<dyn FnOnce(io::Result<Box<dyn Spill>>) -> BoxedTask + Send>;
 
-/// The result of [`Disk::read_uncached`], once it is there.
+/// The result of [`Storage::read_uncached`], once it is there.
 pub type UncachedRead = oneshot::Receiver<io::Result<Bytes>>;
 
-/// The result of [`Disk::done`].
+/// The result of [`Storage::done`].
 pub type NextCompletion<'a> = Pin<Box<dyn Future<Output = Completion> + 'a>>;
 
-/// All that a member needs to start, run and stop.
-pub trait Storage: Disk + Directory + Identity + StageRecord + StartRecord + Failpoints {}
-
-/// Reads a member's files, and executes the plans that write them.
+/// A member's data directory: it reads the files, executes the plans that write them, and keeps the records of a start.
 ///
 /// Every disk guarantees the following, which `proto/tests/common/src/disk_suite.rs` checks. Plans of one
 /// lane are executed in the order of their submission, and the lanes do not wait for each other. A plan is
 /// complete once its last operation is. After a failed operation nothing later in that lane succeeds,
 /// unless it was an allocation that found no space.
-pub trait Disk {
+pub trait Storage {
     /// The published files and their lengths, in ascending order. Files that were never published are gone.
     fn list(&mut self) -> Result<Vec<(File, u64)>, DiskFailure>;
 
@@ -58,7 +55,7 @@ pub trait Disk {
     /// has lost is missing from the bytes; an error says nothing about the file.
     fn read_uncached(&mut self, file: File, part: Range<u64>) -> UncachedRead;
 
-    /// Prefetches bytes from [`read`](Disk::read), if they can leave memory.
+    /// Prefetches bytes from [`read`](Storage::read), if they can leave memory.
     fn read_ahead(&self) -> Option<ReadAhead>;
 
     /// Submits a plan. Returns at once: operations that can block run elsewhere.
@@ -68,7 +65,7 @@ pub trait Disk {
     /// removed reports that as a failure, without a plan.
     fn done(&mut self) -> NextCompletion<'_>;
 
-    /// Whether [`submit`](Disk::submit) writes the log's batches itself, so that only their sync is
+    /// Whether [`submit`](Storage::submit) writes the log's batches itself, so that only their sync is
     /// left. Otherwise both are one operation.
     fn writes_on_submit(&self) -> bool;
 
@@ -85,12 +82,11 @@ pub trait Disk {
 
     /// Runs a job with a new spill, on another thread if that can block. Returns what the caller has to poll.
     fn run_with_spill(&mut self, job: SpillJob) -> BoxedTask;
-}
 
-/// The sets of files in a data directory: the member's own, etcd's, and the quarantined ones. No plan is in
-/// flight while a set is moved or removed.
-pub trait Directory {
-    /// Quarantines all files, and records durably that the directory is [unsettled](StageRecord::is_unsettled).
+    // The sets of files in a data directory: the member's own, etcd's, and the quarantined ones. No plan is in
+    // flight while a set is moved or removed.
+
+    /// Quarantines all files, and records durably that the directory is [unsettled](Storage::is_unsettled).
     /// Returns their new location, which may be empty if there were none.
     fn set_aside(&mut self) -> Result<String, DiskFailure>;
 
@@ -106,16 +102,14 @@ pub trait Directory {
 
     /// Removes the member's own files.
     fn remove_own_files(&mut self) -> Result<(), DiskFailure>;
-}
 
-/// Whose files these are, which they do not tell themselves.
-pub trait Identity {
+    // Whose files these are, which they do not tell themselves.
+
     /// Checks that the log belongs to this state, and that a directory without a log is a new one.
     fn check(&self) -> Result<(), Failure>;
-}
 
-/// The two places in which a [`StartStage`](keel_core::membership::startup::StartStage) is stored.
-pub trait StageRecord {
+    // The two places in which a `StartStage` is stored.
+
     /// Whether files were quarantined and no complete state has taken their place yet.
     fn is_unsettled(&self) -> bool;
 
@@ -127,10 +121,9 @@ pub trait StageRecord {
 
     /// Replaces or removes that text, as a whole and durably.
     fn set_autopilot_note(&mut self, text: Option<&str>) -> Result<(), DiskFailure>;
-}
 
-/// What is stored about the member's earlier starts. It is quarantined with the member's files.
-pub trait StartRecord {
+    // What is stored about the member's earlier starts. It is quarantined with the member's files.
+
     /// Their times as a text; empty if there is none or it cannot be read, which only delays a compaction.
     fn start_times(&self) -> String;
 
@@ -142,10 +135,9 @@ pub trait StartRecord {
 
     /// Replaces that stamp, durably.
     fn set_deployment_stamp(&mut self, stamp: u64) -> Result<(), DiskFailure>;
-}
 
-/// The points at which a simulated machine can lose its power between two disk operations.
-pub trait Failpoints {
+    // The points at which a simulated machine can lose its power between two disk operations.
+
     /// Called between the steps of a start, which an error ends.
     fn before_transition(&mut self, transition: Transition) -> Result<(), DiskFailure>;
 }
@@ -155,7 +147,7 @@ pub trait Failpoints {
 /// # Errors
 ///
 /// The first failure.
-pub async fn carry_out(disk: &mut dyn Disk, planner: &mut Planner) -> Result<(), DiskFailure> {
+pub async fn carry_out(disk: &mut dyn Storage, planner: &mut Planner) -> Result<(), DiskFailure> {
     let mut plans = 0;
     loop {
         for lane in [Lane::Log, Lane::Bulk] {
@@ -186,7 +178,7 @@ pub fn check_complete(planner: &Planner) -> Result<(), DiskFailure> {
 
 /// Writes a member's first state and log, with the planner of an empty disk.
 pub async fn install(
-    disk: &mut dyn Disk,
+    disk: &mut dyn Storage,
     mut planner: Planner,
     write: Write,
     state: Option<Arc<Checkpoint>>,

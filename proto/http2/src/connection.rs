@@ -254,11 +254,6 @@ impl<H> Http2Connection<H> {
         }
     }
 
-    /// Does nothing.
-    #[deprecated(note = "the connection's window opens by itself")]
-    #[doc(hidden)]
-    pub fn release_connection(&mut self, _: u32) {}
-
     /// Returns bytes that have arrived to the connection's window.
     fn reopen_window(&mut self, bytes: u32) {
         self.released += bytes;

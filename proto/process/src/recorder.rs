@@ -27,7 +27,6 @@ use queue::{Item, Queue};
 use ring::{Ring, StateTooLarge};
 use serde_json::Value;
 use std::os::unix::fs::MetadataExt;
-use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,11 +39,10 @@ const THREAD: &str = "keel-recorder";
 pub struct Recorder {
     writer: RecordingWriter,
     queue: Arc<Queue>,
-    /// Its directory and the server's log, if it shares a file system with the member's data. The released type
-    /// is unwind safe, and a logger is not.
-    beside_data: AssertUnwindSafe<Option<(PathBuf, Logger)>>,
+    /// Its directory and the server's log, if it shares a file system with the member's data.
+    beside_data: Option<(PathBuf, Logger)>,
     /// The thread that deletes such a recording.
-    deletion: AssertUnwindSafe<Option<thread::JoinHandle<()>>>,
+    deletion: Option<thread::JoinHandle<()>>,
 }
 
 impl Recorder {
@@ -64,7 +62,7 @@ impl Recorder {
         let device = |dir: &PathBuf| dir.metadata().ok().map(|it| it.dev());
         let mut data = config.wal_dir.iter().chain([&config.data_dir]).filter_map(device);
         if data.any(|it| Some(it) == device(&recording.dir)) {
-            *recorder.beside_data = Some((recording.dir.clone(), logger.clone()));
+            recorder.beside_data = Some((recording.dir.clone(), logger.clone()));
         }
         Ok(Some(Box::new(recorder)))
     }
@@ -94,18 +92,14 @@ impl Recorder {
         Ok(Recorder {
             writer: RecordingWriter::new(Instant(0)),
             queue,
-            beside_data: AssertUnwindSafe(None),
-            deletion: AssertUnwindSafe(None),
+            beside_data: None,
+            deletion: None,
         })
     }
 }
 
 impl InputRecorder for Recorder {
-    fn record_boot(&mut self, config: &keel_core::Config, boot: &Boot, seed: u64, now: Instant) {
-        self.record_boot_with(config, boot, seed, now, Resources::default());
-    }
-
-    fn record_boot_with(
+    fn record_boot(
         &mut self,
         config: &keel_core::Config,
         boot: &Boot,
@@ -155,7 +149,7 @@ impl InputRecorder for Recorder {
             }
         };
         // The writing thread may have ended at the full disk already.
-        *self.deletion = thread::Builder::new().name(THREAD.to_owned()).spawn(delete).ok();
+        self.deletion = thread::Builder::new().name(THREAD.to_owned()).spawn(delete).ok();
     }
 }
 

@@ -16,8 +16,8 @@ use journal::JournalSink;
 use keel_host::Time;
 use keel_host::{Failure, LogSink, Logger};
 use keel_machine::ports;
-use keel_server::config::{LISTEN_PEER, Listen, LogConfig, LogOutput, MemberConfig};
-use keel_server::{Config, lifecycle_log};
+use keel_server::Config;
+use keel_server::config::{LISTEN_PEER, Listen, LogConfig, LogOutput};
 use keel_storage::claim_etcd_files;
 use keel_storage::disk::name_unreadable_files;
 use keel_storage::{DataDir, LockWait};
@@ -52,38 +52,14 @@ pub struct ServerSetup {
 }
 
 impl ServerSetup {
-    /// Opens what the flags name, and waits for another server on the same ports or directory to
-    /// exit.
+    /// Opens what the flags name, and waits for another server on the same peer ports or directory to
+    /// exit. The process has begun its log, and opened the clients' ports.
     ///
     /// # Errors
     ///
     /// Names the port that stays in use, or what cannot be opened, imported or locked.
-    pub fn prepare(config: &Config) -> Result<ServerSetup, Failure> {
-        let logger = open_logger(&config.log)?;
-        lifecycle_log::beginning(&logger, config);
-        ServerSetup::prepare_checking(&config.clone().into(), logger, &all_ports(config))
-    }
-
-    /// The same in a process that has begun its log and opened the clients' ports.
-    ///
-    /// # Errors
-    ///
-    /// As [`prepare`](ServerSetup::prepare).
-    pub fn resume(config: &Config, logger: Logger) -> Result<ServerSetup, Failure> {
-        ServerSetup::resume_member(&config.clone().into(), logger)
-    }
-
-    /// [`resume`](ServerSetup::resume), with all settings.
-    #[doc(hidden)]
-    pub fn resume_member(config: &MemberConfig, logger: Logger) -> Result<ServerSetup, Failure> {
-        ServerSetup::prepare_checking(config, logger, &peer_ports(config))
-    }
-
-    fn prepare_checking(
-        config: &MemberConfig,
-        logger: Logger,
-        ports: &[Port<'_>],
-    ) -> Result<ServerSetup, Failure> {
+    pub fn prepare(config: &Config, logger: Logger) -> Result<ServerSetup, Failure> {
+        let ports = &peer_ports(config);
         name_unreadable_files();
         if config.stay_resident {
             stay_resident()?;

@@ -16,7 +16,7 @@
 //! - `member`, whose items stand at the top: configuration, recovery, the driver, links to peers, listeners
 //!
 //! Nothing here opens a socket or a file, reads the clock or starts a thread: a runtime provides that as a
-//! [`ServerRuntime`] and a [`keel_host::disk::Disk`], and calls [`start_with_handover`].
+//! [`ServerRuntime`] and a [`Storage`](keel_host::storage::Storage), and calls [`start`].
 
 pub mod api;
 pub mod identity;
@@ -28,17 +28,13 @@ pub mod telemetry;
 use keel_transport::{admission, deadline, rpcs};
 
 pub use api::{MemberInfo, Services};
-#[doc(hidden)]
-pub use member::start_member;
 pub use member::{
     Answer, BoxedService, ClientBudget, ClientShare, Config, DeadlineTimer, HeldBytes, HttpServer,
     InitialState, InputRecorder, Listener, Notes, OpenRecorder, Ready, RecordedNode, RunningServer,
     ServerParts, ServerRuntime, Shard, ShardResults, Socket, SocketFile, StatePublisher, Traffic,
-    archive, config, early_ports as startup, lifecycle_log, links, peers, recover, registry,
-    serve_alone, start_with_handover,
+    archive, config, early_ports as startup, lifecycle_log, links, peers, read_files, registry,
+    serve_alone, start, write_log,
 };
-#[allow(deprecated, reason = "programs that use it are told")]
-pub use member::{load_initial_state, start};
 pub use node::{
     DriverCall, Handle, HubCall, HubHandle, HubRunner, PendingRequests, PublishedState,
 };

@@ -10,8 +10,9 @@ use keel_core::Plan;
 use keel_core::limits::{PAGE, SEGMENT_BYTES};
 use keel_core::storage::disk::{DiskOp, File, Lane};
 use keel_host::disk::CommitMethod;
+use keel_host::storage::Storage;
 use keel_storage::DataDir;
-use keel_storage::disk::{Disk, MapDisk};
+use keel_storage::disk::MapDisk;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 

@@ -41,25 +41,20 @@ use keel_core::membership::startup::Transition;
 use keel_core::storage::disk::{DiskOp, File, Lane};
 use keel_core::storage::disk_budget::FreeSpace;
 use keel_host::disk::{CommitMethod, LogFiles, LogLane, MakeLane};
-pub use keel_host::disk::{Completion, Disk, DiskFailure, PolledDisk};
+use keel_host::disk::{Completion, DiskFailure};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::quarantine::Quarantine;
-use keel_host::storage::{
-    self, Directory, Failpoints, Identity, NextCompletion, SpillJob, StageRecord, StartRecord,
-    Storage, UncachedRead,
-};
+use keel_host::storage::{NextCompletion, SpillJob, Storage, UncachedRead};
 use keel_host::{BoxedTask, Failure};
 use keel_wire::files::Spill;
 use map::MappedFile;
 use presence::PresenceCheck;
 use spill_threads::SpillThreads;
 use std::collections::BTreeMap;
-use std::future::poll_fn;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use worker::Worker;
@@ -147,9 +142,7 @@ impl Drop for MapDisk {
     }
 }
 
-impl Storage for MapDisk {}
-
-impl storage::Disk for MapDisk {
+impl Storage for MapDisk {
     fn list(&mut self) -> Result<Vec<(File, u64)>, DiskFailure> {
         self.files.list()
     }
@@ -220,7 +213,13 @@ impl storage::Disk for MapDisk {
     }
 
     fn done(&mut self) -> NextCompletion<'_> {
-        Box::pin(poll_fn(|cx| self.poll_done(cx)))
+        Box::pin(async {
+            let end = self.completions.recv().await.expect("a disk's threads live as long as it");
+            if end.lane == Lane::Log {
+                self.log_plans_in_flight -= 1;
+            }
+            end
+        })
     }
 
     fn writes_on_submit(&self) -> bool {
@@ -251,9 +250,7 @@ impl storage::Disk for MapDisk {
         );
         Box::pin(std::future::ready(()))
     }
-}
 
-impl Directory for MapDisk {
     fn set_aside(&mut self) -> Result<String, DiskFailure> {
         assert_eq!(self.log_plans_in_flight, 0, "a disk at work is not set aside");
         self.files.unmap_tail();
@@ -280,15 +277,11 @@ impl Directory for MapDisk {
         self.mapped.clear();
         self.files.remove_all()
     }
-}
 
-impl Identity for MapDisk {
     fn check(&self) -> Result<(), Failure> {
         self.files.check()
     }
-}
 
-impl StageRecord for MapDisk {
     fn is_unsettled(&self) -> bool {
         self.files.is_unsettled()
     }
@@ -304,9 +297,7 @@ impl StageRecord for MapDisk {
     fn set_autopilot_note(&mut self, text: Option<&str>) -> Result<(), DiskFailure> {
         self.files.dir().set_autopilot_note(text)
     }
-}
 
-impl StartRecord for MapDisk {
     fn start_times(&self) -> String {
         self.files.dir().start_times()
     }
@@ -322,21 +313,8 @@ impl StartRecord for MapDisk {
     fn set_deployment_stamp(&mut self, stamp: u64) -> Result<(), DiskFailure> {
         self.files.dir().set_deployment_stamp(stamp)
     }
-}
 
-impl Failpoints for MapDisk {
     fn before_transition(&mut self, _: Transition) -> Result<(), DiskFailure> {
         Ok(())
-    }
-}
-
-impl PolledDisk for MapDisk {
-    fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<Completion> {
-        let end = ready!(self.completions.poll_recv(cx));
-        let end = end.expect("a disk's threads live as long as it");
-        if end.lane == Lane::Log {
-            self.log_plans_in_flight -= 1;
-        }
-        Poll::Ready(end)
     }
 }

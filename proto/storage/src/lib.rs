@@ -36,7 +36,6 @@ pub use etcd_dir::EtcdDir;
 
 cfg_select! {
     unix => {
-        mod compat;
         pub mod disk;
         mod import;
         #[doc(hidden)]
@@ -45,7 +44,6 @@ cfg_select! {
         pub use data_dir::LockWait;
         #[doc(hidden)]
         pub use import::claim_etcd_files;
-        pub use compat::{import_etcd_files, take_over_etcd_files};
     }
     _ => {}
 }

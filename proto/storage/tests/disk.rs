@@ -5,10 +5,8 @@
 
 use keel_core::limits::SEGMENT_BYTES;
 use keel_core::storage::disk::{DiskOp, File, Lane, SEGMENT_ZEROS};
-use keel_host::disk::{
-    CommitMethod, Completion, DiskFailure, LogFiles, LogLane, PolledDisk, into_storage,
-};
-use keel_host::storage::Disk;
+use keel_host::disk::{CommitMethod, Completion, DiskFailure, LogFiles, LogLane};
+use keel_host::storage::Storage;
 use keel_runtime_testing::disk_suite as suite;
 use keel_storage::DataDir;
 use keel_storage::disk::MapDisk;
@@ -30,15 +28,6 @@ fn block_on<F: Future>(future: F) -> F::Output {
 
 fn passes_the_suite(backend: CommitMethod) {
     block_on(suite::in_directories(|path| open(path, backend)));
-}
-
-/// The released trait has no quarantine, so a disk that was wrapped instead of unwrapped would lose it.
-#[test]
-fn a_disk_keeps_all_its_abilities_on_its_way_through_the_released_trait() {
-    let dir = tempfile::tempdir().expect("there is room");
-    let disk = || open(dir.path(), CommitMethod::Pwrite);
-    assert!(into_storage(disk()).quarantine().is_some());
-    assert!(into_storage(Box::new(disk()) as Box<dyn PolledDisk>).quarantine().is_some());
 }
 
 #[test]

@@ -7,10 +7,11 @@ use keel_core::{
     Entry, HardState, Index, Mark, NodeId, Payload, Planner, Proposal, Term, Ticket, Write,
 };
 use keel_host::disk::CommitMethod;
+use keel_host::storage::Storage;
 use keel_host::{Failure, REPAIR_ADVICE};
-use keel_server::recover;
+use keel_server::{read_files, write_log};
 use keel_storage::DataDir;
-use keel_storage::disk::{Disk, MapDisk};
+use keel_storage::disk::MapDisk;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -38,7 +39,8 @@ fn life<T>(
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     runtime.expect("a test may have a runtime").block_on(async {
         let mut disk = MapDisk::open(DataDir::lock(dir)?, backend)?;
-        let (planner, recovered) = recover(&mut disk, options(), dir).await?;
+        let (mut planner, recovered) = read_files(&mut disk, options(), dir)?;
+        write_log(&mut disk, &mut planner).await?;
         Ok(work(disk, planner, recovered).await)
     })
 }

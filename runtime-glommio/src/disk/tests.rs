@@ -4,7 +4,7 @@ use super::*;
 use keel_core::Plan;
 use keel_core::limits::PAGE;
 use keel_host::disk::CommitMethod;
-use keel_host::storage::Disk;
+use keel_host::storage::Storage;
 use keel_storage::DataDir;
 use keel_storage::disk::MapDisk;
 

@@ -1,11 +1,11 @@
 //! The configuration of an embedded server, and how it becomes that of a server.
 
-use crate::clock::Clock;
 use crate::health::local_url;
 use keel_core::NodeId;
 use keel_core::node::AutoCompaction;
 use keel_host::tls::Credentials;
 use keel_host::{Failure, FailureKind, Logger};
+use keel_machine::clock::Clock;
 use keel_process::ports::{self, bind_socket};
 use keel_process::{aside, listen_address};
 use keel_server::config::{

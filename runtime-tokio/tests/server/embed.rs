@@ -3,8 +3,8 @@
 use keel_host::logger::Level;
 use keel_host::tls::{Admission, ClientCredentials, Connector, Credentials, ServerCredentials};
 use keel_host::{FailureKind, Host, http1};
-use keel_runtime_tokio::TokioHost;
 use keel_runtime_tokio::embed::{Config, Server, log_to};
+use keel_runtime_tokio::internal::TokioHost;
 use keel_server::config::InitialMembership;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::pb::v3lockpb::LockRequest;

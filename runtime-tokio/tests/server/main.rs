@@ -1,31 +1,32 @@
 //! A whole server on a real disk, called without gRPC: it starts, stops, restarts, and stops rather
 //! than acknowledge lost data.
 
+mod disk;
 mod embed;
 
+use disk::TimedDisk;
 use keel_core::command::Range;
 use keel_core::members::{Cluster, Member};
 use keel_core::node::AutoCompaction;
-use keel_core::storage::disk::{File, Lane};
-use keel_core::{EntryKind, Index, Keys, NodeId, Payload, Plan, RawEntry, Refusal, Reply, Term};
+use keel_core::storage::disk::File;
+use keel_core::{EntryKind, Index, Keys, NodeId, Payload, RawEntry, Refusal, Reply, Term};
 use keel_host::disk::CommitMethod;
 use keel_host::logger::{Level, LogFormat};
 use keel_host::{Failure, Logger};
+use keel_machine::clock::Clock;
+use keel_machine::net::TcpNet;
 use keel_process::InitDaemon;
-use keel_runtime_tokio::clock::Clock;
 use keel_runtime_tokio::embed::Server;
-use keel_runtime_tokio::net::TcpNet;
-use keel_runtime_tokio::{World, start};
+use keel_runtime_tokio::internal::{World, start};
 use keel_server::config::Listen;
 use keel_server::identity::Authentication;
 use keel_server::{Config, Handle};
 use keel_storage::DataDir;
-use keel_storage::disk::{Completion, Disk, DiskFailure, MapDisk};
+use keel_storage::disk::MapDisk;
 use keel_wire::messages::convert::decode_entry;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::pb::mvccpb::KeyValue;
 use prost::Message;
-use std::collections::VecDeque;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -76,9 +77,9 @@ fn with_server<T>(dir: &Path, client: impl AsyncFnOnce(Handle) -> T) -> T {
 }
 
 /// Runs a server on `disk` with `client` beside it, and then stops the server.
-fn life<D: Disk, T>(
+fn life<T>(
     dir: &Path,
-    disk: impl FnOnce(MapDisk) -> D,
+    disk: impl FnOnce(MapDisk) -> TimedDisk,
     client: impl AsyncFnOnce(Handle) -> T,
 ) -> (Result<(), Failure>, T) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -90,7 +91,15 @@ fn life<D: Disk, T>(
         let disk =
             disk(MapDisk::open(lock, CommitMethod::default()).expect("the directory is good"));
         let init = InitDaemon::none(&logger);
-        let world = World { net: TcpNet, disk, clock, seed: 7, journal: logger, init };
+        let world = World {
+            net: TcpNet,
+            disk: Box::new(disk),
+            clock,
+            seed: 7,
+            logger,
+            recorder: &|_, _| Ok(None),
+            init,
+        };
         let running = start(config(dir), world).await.expect("the directory is good");
         let handle = running.handle().clone();
         while handle.read().await == Err(Refusal::NoLeader) {
@@ -214,12 +223,7 @@ fn commits(cores: Cores, client: impl AsyncFnOnce(Handle)) -> u32 {
     let counting = |disk| {
         tokio::time::pause();
         let short = matches!(cores, Cores::Short).then(Instant::now);
-        Counting {
-            disk,
-            commits: std::rc::Rc::clone(&commits),
-            short,
-            completions: VecDeque::new(),
-        }
+        TimedDisk { commits: std::rc::Rc::clone(&commits), short, ..TimedDisk::new(disk) }
     };
     let (end, ()) = life(home.path(), counting, client);
     assert_eq!(end, Ok(()));
@@ -231,7 +235,7 @@ fn after_a_failed_sync_nothing_is_acknowledged() {
     let home = tempfile::tempdir().expect("there is room");
     let (end, acknowledged) = life(
         home.path(),
-        |disk| Failing { disk, left: 20 },
+        |disk| TimedDisk { commits_max: 20, ..TimedDisk::new(disk) },
         async |handle| {
             let mut acknowledged = 0;
             while put(&handle, "key").await.is_ok() {
@@ -246,89 +250,8 @@ fn after_a_failed_sync_nothing_is_acknowledged() {
     assert!((1..=20).contains(&acknowledged), "{acknowledged} puts for 20 plans of the log");
 }
 
-/// A disk whose log fails to sync after some plans.
-struct Failing {
-    disk: MapDisk,
-    left: u32,
-}
-
-impl Disk for Failing {
-    fn list(&mut self) -> Result<Vec<(File, u64)>, DiskFailure> {
-        self.disk.list()
-    }
-
-    fn read(
-        &mut self,
-        file: File,
-        part: std::ops::Range<u64>,
-    ) -> Result<bytes::Bytes, DiskFailure> {
-        self.disk.read(file, part)
-    }
-
-    fn submit(&mut self, plan: Plan) {
-        self.disk.submit(plan);
-    }
-
-    async fn done(&mut self) -> Completion {
-        let mut end = self.disk.done().await;
-        if end.lane == Lane::Log {
-            if self.left == 0 {
-                let source = std::io::Error::from_raw_os_error(5);
-                let path = File::Segment(1).name();
-                end.result = Err(DiskFailure { action: "fdatasync", path, source });
-            }
-            self.left = self.left.saturating_sub(1);
-        }
-        end
-    }
-}
-
 #[derive(Clone, Copy)]
 enum Cores {
     Plenty,
     Short,
-}
-
-/// A disk that counts the plans of its log. Each plan takes a millisecond of a paused clock.
-struct Counting {
-    disk: MapDisk,
-    commits: std::rc::Rc<std::cell::Cell<u32>>,
-    /// Since when the thread has only waited for a core, if it has.
-    short: Option<Instant>,
-    completions: VecDeque<(Instant, Completion)>,
-}
-
-impl Disk for Counting {
-    fn list(&mut self) -> Result<Vec<(File, u64)>, DiskFailure> {
-        self.disk.list()
-    }
-
-    fn read(
-        &mut self,
-        file: File,
-        part: std::ops::Range<u64>,
-    ) -> Result<bytes::Bytes, DiskFailure> {
-        self.disk.read(file, part)
-    }
-
-    fn submit(&mut self, plan: Plan) {
-        if plan.lane == Lane::Log {
-            self.commits.set(self.commits.get() + 1);
-        }
-        self.disk.submit(plan);
-        // It blocks, because a paused clock jumps ahead whenever the runtime is idle.
-        let completion =
-            futures_lite::future::block_on(tokio::task::unconstrained(self.disk.done()));
-        self.completions.push_back((Instant::now() + Duration::from_millis(1), completion));
-    }
-
-    fn queued(&self) -> Duration {
-        self.short.map_or(Duration::ZERO, |since| since.elapsed())
-    }
-
-    async fn done(&mut self) -> Completion {
-        let Some((due, _)) = self.completions.front() else { return std::future::pending().await };
-        tokio::time::sleep_until(*due).await;
-        self.completions.pop_front().expect("it was just seen").1
-    }
 }

@@ -4,7 +4,7 @@ use crate::member::{self, Member};
 use crate::{Cluster, warn_once};
 use futures_lite::future::block_on;
 use keel_core::Checkpoint;
-use keel_server::config::MemberConfig;
+use keel_server::config::Config;
 use keel_wire::files::{MemorySpill, restore};
 use std::fs;
 use std::net::Ipv4Addr;
@@ -26,7 +26,7 @@ const NO_TOKIO_UNSTABLE: &str = "this build lacks `--cfg tokio_unstable`, so equ
 #[derive(Debug)]
 #[must_use = "`add_to` starts the members"]
 pub struct ClusterBuilder {
-    pub(crate) configs: Vec<MemberConfig>,
+    pub(crate) configs: Vec<Config>,
     #[cfg(feature = "flags")]
     pub(crate) tuning: keel_process::parser::tuning::Tuning,
     snapshot: Option<PathBuf>,
@@ -74,7 +74,7 @@ impl ClusterBuilder {
 
     /// Changes the configuration of each member, which is counted from zero.
     #[doc(hidden)]
-    pub fn configure(self, change: impl Fn(usize, MemberConfig) -> MemberConfig) -> ClusterBuilder {
+    pub fn configure(self, change: impl Fn(usize, Config) -> Config) -> ClusterBuilder {
         let configs = self.configs.into_iter().enumerate().map(|(at, config)| change(at, config));
         ClusterBuilder { configs: configs.collect(), ..self }
     }
@@ -99,7 +99,7 @@ impl ClusterBuilder {
             Ok(state) => state,
             Err(why) => panic!("{why}"),
         };
-        let add = |config: MemberConfig| {
+        let add = |config: Config| {
             let address = sim.lookup(config.node.name.as_str());
             let member = Rc::new(Member::new(config, address, self.seed, self.sync_time));
             state.iter().for_each(|state| member.restore(state));

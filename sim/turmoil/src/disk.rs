@@ -10,10 +10,7 @@ use keel_core::{Checkpoint, Mark, Plan, Planner, Write};
 use keel_host::disk::{Completion, DiskFailure};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::quarantine::Quarantine;
-use keel_host::storage::{
-    Directory, Disk, Failpoints, Identity, NextCompletion, SpillJob, StageRecord, StartRecord,
-    Storage, UncachedRead, check_complete,
-};
+use keel_host::storage::{NextCompletion, SpillJob, Storage, UncachedRead, check_complete};
 use keel_host::{BoxedTask, Failure, Stop};
 use keel_wire::files::{MemorySpill, Spill};
 use std::cell::RefCell;
@@ -186,9 +183,7 @@ impl MemoryDisk {
     }
 }
 
-impl Storage for MemoryDisk {}
-
-impl Disk for MemoryDisk {
+impl Storage for MemoryDisk {
     fn list(&mut self) -> Result<Vec<(File, u64)>, DiskFailure> {
         let volume = self.volume.borrow();
         let published = volume.own.files.iter().filter(|(_, stored)| stored.is_published);
@@ -252,9 +247,7 @@ impl Disk for MemoryDisk {
     fn run_with_spill(&mut self, job: SpillJob) -> BoxedTask {
         job(self.spill())
     }
-}
 
-impl Directory for MemoryDisk {
     fn set_aside(&mut self) -> Result<String, DiskFailure> {
         let mut volume = self.volume.borrow_mut();
         volume.is_unsettled = true;
@@ -285,16 +278,12 @@ impl Directory for MemoryDisk {
         self.volume.borrow_mut().own.files.clear();
         Ok(())
     }
-}
 
-/// Nobody can put another member's files on a volume.
-impl Identity for MemoryDisk {
+    /// Nobody can put another member's files on a volume.
     fn check(&self) -> Result<(), Failure> {
         Ok(())
     }
-}
 
-impl StageRecord for MemoryDisk {
     fn is_unsettled(&self) -> bool {
         self.volume.borrow().is_unsettled
     }
@@ -312,9 +301,7 @@ impl StageRecord for MemoryDisk {
         self.volume.borrow_mut().autopilot_note = text.map(String::from);
         Ok(())
     }
-}
 
-impl StartRecord for MemoryDisk {
     fn start_times(&self) -> String {
         self.volume.borrow().own.start_times.clone()
     }
@@ -332,10 +319,8 @@ impl StartRecord for MemoryDisk {
         self.volume.borrow_mut().own.deployment_stamp = Some(stamp);
         Ok(())
     }
-}
 
-/// turmoil crashes a host only between two of its steps.
-impl Failpoints for MemoryDisk {
+    /// turmoil crashes a host only between two of its steps.
     fn before_transition(&mut self, _: Transition) -> Result<(), DiskFailure> {
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use crate::{Cluster, ClusterBuilder, warn_once};
 use keel_process::parser::tuning::Tuning;
-use keel_server::config::MemberConfig;
+use keel_server::config::Config;
 
 impl ClusterBuilder {
     /// Gives all members flags of the server, such as `--quota-backend-bytes=1000000` or `--config-file=etcd.yaml`.
@@ -46,7 +46,7 @@ fn read(words: impl IntoIterator<Item: AsRef<str>>) -> Tuning {
 }
 
 #[track_caller]
-fn apply(tuning: &Tuning, config: &mut MemberConfig) {
+fn apply(tuning: &Tuning, config: &mut Config) {
     if let Err(why) = tuning.apply(config) {
         panic!("{why}");
     }

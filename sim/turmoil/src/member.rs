@@ -10,10 +10,10 @@ use keel_core::storage::planner::FileOptions;
 use keel_core::{Checkpoint, Term};
 use keel_host::logger::go_duration;
 use keel_host::{Failure, Host, Stop};
-use keel_server::config::{CLUSTER_TOKEN_DEFAULT, Listen, MemberConfig, default_node};
+use keel_server::config::{CLUSTER_TOKEN_DEFAULT, Listen, default_node};
 use keel_server::identity::Authentication;
 use keel_server::identity::passwords::{COSTS, PasswordThreads, Passwords};
-use keel_server::{Config, Handle, Metrics, ServerParts, start_member};
+use keel_server::{Config, Handle, Metrics, ServerParts};
 use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -41,7 +41,7 @@ pub const INLINE_PASSWORD_THREADS: PasswordThreads = PasswordThreads {
 pub(crate) struct Member {
     name: String,
     /// The configuration of the next start.
-    pub(crate) config: RefCell<MemberConfig>,
+    pub(crate) config: RefCell<Config>,
     /// The flags that it has been given.
     #[cfg(feature = "flags")]
     pub(crate) tuning: RefCell<keel_process::parser::tuning::Tuning>,
@@ -72,7 +72,7 @@ impl Drop for Process {
 
 impl Member {
     pub(crate) fn new(
-        mut config: MemberConfig,
+        mut config: Config,
         address: IpAddr,
         seed: u64,
         sync_time: Duration,
@@ -153,7 +153,7 @@ impl Member {
         let parts = ServerParts {
             logger: self.log.logger(host.time().clone()),
             host,
-            disk: MemoryDisk::mount(Rc::clone(&self.volume)),
+            disk: Box::new(MemoryDisk::mount(Rc::clone(&self.volume))),
             seed: self.seed ^ self.starts.get().reverse_bits(),
             metrics: Metrics::new(),
             recorder: &|_, _| Ok(None),
@@ -163,7 +163,7 @@ impl Member {
             cut: Stop::new(),
         };
         let place_shard = |_| Err(Failure::new("turmoil lets only one shard listen on a port"));
-        let server = start_member(&config, parts, None, place_shard).await?;
+        let server = keel_server::start(&config, parts, None, place_shard).await?;
         process.handle.replace(Some(server.handle.clone()));
         server.run().await
     }
@@ -219,7 +219,7 @@ impl Member {
 }
 
 /// What etcd's flags give the members of a new cluster by default, but for the cost of a password's hash.
-pub(crate) fn default_configs(names: &[String]) -> Vec<MemberConfig> {
+pub(crate) fn default_configs(names: &[String]) -> Vec<Config> {
     let listed: Vec<_> = names.iter().map(|it| format!("{it}={}", url(it, PEER_PORT))).collect();
     let initial = InitialCluster::parse(&listed.join(",")).expect("the names are host names");
     let cluster = initial.cluster(CLUSTER_TOKEN_DEFAULT).expect("the names differ");
@@ -231,7 +231,7 @@ pub(crate) fn default_configs(names: &[String]) -> Vec<MemberConfig> {
             passwords: Passwords::new(*COSTS.start(), INLINE_PASSWORD_THREADS),
             ..Authentication::new(INLINE_PASSWORD_THREADS)
         };
-        MemberConfig::new(Config {
+        Config {
             advertise_peer_urls: peer_urls.to_vec(),
             files: FileOptions {
                 segment_bytes: FILE_BYTES,
@@ -239,7 +239,7 @@ pub(crate) fn default_configs(names: &[String]) -> Vec<MemberConfig> {
                 ..FileOptions::default()
             },
             ..Config::new(name.into(), node, cluster.clone(), authentication)
-        })
+        }
     };
     names.iter().map(config).collect()
 }

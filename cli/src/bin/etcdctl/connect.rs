@@ -8,7 +8,7 @@
 use hyper_util::rt::TokioIo;
 use keel_host::settings::endpoint::Address;
 use keel_host::tls::{Connector, Stream, go_error_text};
-use keel_runtime_tokio::connect_as_client;
+use keel_machine::connect::connect_as_client;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -21,5 +21,5 @@ pub(super) fn members(options: &Options, token: &str) -> Result<String, ExitErro
         request_timeout: options.discovery_request_timeout,
     };
     let tls = addresses.into_iter().find_map(|address| address.tls);
-    Ok(keel_runtime_tokio::meet(&registry, tls, &logs(options)?.0, id, &me.to_string())?)
+    Ok(keel_runtime_tokio::internal::meet(&registry, tls, &logs(options)?.0, id, &me.to_string())?)
 }

@@ -16,8 +16,8 @@ use keel_host::settings::SettingError;
 use keel_host::tls::authorities;
 use keel_server::api::{Access, CLUSTER_VERSION};
 use keel_server::config::{
-    Config, CorruptionChecks, InitialMembership, Limits, MemberConfig, QUOTA_DEFAULT,
-    RecorderConfig, RollbackSetting, check_intervals,
+    Config, CorruptionChecks, InitialMembership, Limits, QUOTA_DEFAULT, RecorderConfig,
+    RollbackSetting, check_intervals,
 };
 use keel_server::telemetry::spans::{RATE_MAX, Tracing};
 use keel_server::telemetry::timing::SlowThresholds;
@@ -41,7 +41,7 @@ pub struct CheckedConfig {
     pub options: Options,
     tls: PortsTls,
     /// It lacks what `with_files` adds.
-    config: MemberConfig,
+    config: Config,
 }
 
 impl CheckedConfig {
@@ -67,14 +67,14 @@ impl CheckedConfig {
         authentication::check(&options)?;
         archive::check(&options)?;
         runtime::check(&options)?;
-        let mut config = member_config(&options, Config { autopilot, ..base_config(&options)? });
+        let mut config = Config { autopilot, ..member_config(&options)? };
         let tls = PortsTls::of(&options, &config)?;
         config.tls = tls.credentials(&options);
         Ok(CheckedConfig { options, tls, config })
     }
 
     /// The configuration, with the keys and passwords that the flags name, and the archive.
-    pub(super) fn with_files(&self) -> Result<MemberConfig, SettingError> {
+    pub(super) fn with_files(&self) -> Result<Config, SettingError> {
         let (options, mut config) = (&self.options, self.config.clone());
         if let Some(autopilot) = &mut config.autopilot {
             autopilot::read_files(options, autopilot)?;
@@ -88,7 +88,7 @@ impl CheckedConfig {
     }
 
     /// The same with its certificates. Creates those that the server makes itself.
-    pub fn with_certificates(&self) -> Result<MemberConfig, SettingError> {
+    pub fn with_certificates(&self) -> Result<Config, SettingError> {
         let mut config = self.with_files()?;
         self.tls.prepare(&self.options, &mut config)?;
         Ok(config)
@@ -122,25 +122,13 @@ impl CheckedConfig {
 
     /// What a health check needs to reach the server.
     pub fn for_health_check(self) -> Config {
-        let mut config = self.config.base;
+        let mut config = self.config;
         config.tls.to_clients = Some(self.tls.to_itself());
         config
     }
 }
 
-fn member_config(options: &Options, base: Config) -> MemberConfig {
-    let mut config = MemberConfig::new(base);
-    config.leader_priority = options.leader_priority;
-    config.redirects_clients = options.redirect_clients;
-    config.disconnects_clients = options.disconnect_clients;
-    config.compacts_at_quota = options.compact_at_quota;
-    config.skips_syncs = options.unsafe_no_fsync;
-    config.peer_read_timeout = options.raft_read_timeout;
-    config.owns_process = true;
-    config
-}
-
-fn base_config(options: &Options) -> Result<Config, SettingError> {
+fn member_config(options: &Options) -> Result<Config, SettingError> {
     let (cluster, id) = cluster(options)?;
     let (log, audit) = logs(options)?;
     let node = node(options, id, cluster.id)?;
@@ -177,6 +165,13 @@ fn base_config(options: &Options) -> Result<Config, SettingError> {
         backend: options.wal_commit,
         tracing: tracing(options)?,
         recording: recording(options)?,
+        leader_priority: options.leader_priority,
+        redirects_clients: options.redirect_clients,
+        disconnects_clients: options.disconnect_clients,
+        compacts_at_quota: options.compact_at_quota,
+        skips_syncs: options.unsafe_no_fsync,
+        peer_read_timeout: options.raft_read_timeout,
+        owns_process: true,
         ..Config::new(options.data_dir(), node, cluster, authentication::passwords(options))
     })
 }
@@ -436,17 +431,15 @@ mod tests {
     }
 
     #[test]
-    fn a_released_program_passes_all_settings_on() {
-        let member = |arg| MemberConfig::from(read(arg));
-        let usual = member("--name=a");
+    fn keels_own_switches_reach_the_member() {
+        let usual = read("--name=a");
         assert!(usual.redirects_clients && usual.has_open_peer_port);
         assert!(!usual.disconnects_clients && !usual.compacts_at_quota && !usual.skips_syncs);
-        assert_eq!(member("--leader-priority=7").leader_priority, 7);
-        assert!(!member("--redirect-clients=false").redirects_clients);
-        assert!(member("--disconnect-clients").disconnects_clients);
-        assert!(member("--compact-at-quota").compacts_at_quota);
-        let hasty = member("--unsafe-no-fsync");
-        assert!(hasty.skips_syncs && hasty.gates == usual.gates);
+        assert_eq!(read("--leader-priority=7").leader_priority, 7);
+        assert!(!read("--redirect-clients=false").redirects_clients);
+        assert!(read("--disconnect-clients").disconnects_clients);
+        assert!(read("--compact-at-quota").compacts_at_quota);
+        assert!(read("--unsafe-no-fsync").skips_syncs);
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //!     ─► Settings        the text of each flag, and where it was set
 //!     ─► Options         the value of each flag, by the parser in its row of the table
 //!     ─► CheckedConfig   each protection holds, and the values fit each other; `check-flags` needs no more
-//!     ─► MemberConfig    with keys, certificates and the machine's cores, for a runtime
+//!     ─► Config          with keys, certificates and the machine's cores, for a runtime
 //! ```
 
 #[macro_use]
@@ -49,7 +49,7 @@ use keel_server::Config;
 ///
 /// The line that the server would end with.
 pub fn config(settings: &Settings) -> Result<Config, SettingError> {
-    Ok(CheckedConfig::of(settings)?.with_files()?.into_released())
+    CheckedConfig::of(settings)?.with_files()
 }
 
 /// Whether a server would start with these settings, as far as that is known without one. Creates

@@ -6,7 +6,7 @@
 use super::config::CheckedConfig;
 use super::flags::{FILE_ONLY, Options, Successor, experimental_flags, flags};
 use super::settings::{Invocation, Settings};
-use keel_server::config::MemberConfig;
+use keel_server::config::Config;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
@@ -16,7 +16,7 @@ struct TuningFlag {
     name: &'static str,
     is_known_to_etcd: bool,
     /// Copies what the flag sets to the first configuration from the second.
-    copy: fn(&mut MemberConfig, &MemberConfig),
+    copy: fn(&mut Config, &Config),
 }
 
 /// A row is a flag, and the fields of the configuration that it sets. A flag without any acts only on etcd.
@@ -176,7 +176,7 @@ impl Tuning {
     /// # Errors
     ///
     /// The line that the server would end with.
-    pub fn apply(&self, config: &mut MemberConfig) -> Result<(), String> {
+    pub fn apply(&self, config: &mut Config) -> Result<(), String> {
         if self.is_empty() {
             return Ok(());
         }
@@ -251,7 +251,7 @@ fn settings_of(words: impl IntoIterator<Item = String>) -> Result<Settings, Stri
 
 /// The configuration of a server that has only these tuning flags. None of them names a file, and the working directory
 /// must not matter either.
-fn config_of(words: impl IntoIterator<Item = String>) -> Result<MemberConfig, String> {
+fn config_of(words: impl IntoIterator<Item = String>) -> Result<Config, String> {
     let words = words.into_iter().chain([String::from("--data-dir=/nonexistent")]);
     let checked = CheckedConfig::of(&settings_of(words)?);
     checked.and_then(|checked| checked.with_files()).map_err(|error| error.line)
@@ -326,8 +326,8 @@ mod tests {
 
     #[test]
     fn each_flag_sets_all_that_it_sets_in_the_server() {
-        let without_logged = |mut config: MemberConfig| {
-            (config.base.shown, config.base.remarks) = Default::default();
+        let without_logged = |mut config: Config| {
+            (config.shown, config.remarks) = Default::default();
             format!("{config:#?}")
         };
         // Some flags count only beside another one.

@@ -64,7 +64,7 @@ fn run_until_panic(dir: &Path) {
     let recorder = recorder.expect("the directory is there");
     let cluster =
         Cluster { id: 0xc, members: [(ME, Member::default())].into(), ..Cluster::default() };
-    let mut node = RecordedNode::with_resources(
+    let mut node = RecordedNode::new(
         config(),
         bootstrap(&cluster),
         7,

@@ -15,10 +15,9 @@ use keel_core::command::{
 use keel_core::store::mvcc::KvView;
 use keel_core::{LeaseId, Order, Proposal, Refusal, Reply, Ticket, View};
 use keel_host::Time;
-use keel_wire::messages::convert::{Operation, propose, propose_again, request};
+use keel_wire::messages::convert::{propose, propose_again, request, response};
 use keel_wire::messages::refusal::{self, BadRequest};
 use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
-use pb::response_op::Response as Inner;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status};
@@ -159,7 +158,7 @@ impl ServiceContext {
         match self.propose_and_wait(&by, command, operation).await? {
             Reply::Put(reply) => {
                 let header = self.header_now(reply.revision);
-                Ok(Outlined::whole(put_response(header, reply)))
+                Ok(Outlined::whole(response::put(header, reply)))
             }
             other => unreachable!("a put is not answered with {other:?}"),
         }
@@ -174,12 +173,10 @@ impl ServiceContext {
         let command = Command::Delete(request::delete(request.clone())?);
         let operation =
             pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
-        Ok(self.propose_and_answer(&by, command, operation.into()).await?.map(
-            |reply| match reply {
-                Reply::Delete(reply) => delete_response(self.header_now(reply.revision), reply),
-                other => unreachable!("a delete is not answered with {other:?}"),
-            },
-        ))
+        Ok(self.propose_and_answer(&by, command, operation).await?.map(|reply| match reply {
+            Reply::Delete(reply) => response::delete(self.header_now(reply.revision), reply),
+            other => unreachable!("a delete is not answered with {other:?}"),
+        }))
     }
 
     pub(super) async fn serve_txn(
@@ -205,9 +202,9 @@ impl ServiceContext {
             return answer;
         }
         let operation = pb::InternalRaftRequest { txn: Some(request), ..Default::default() };
-        let answer = self.propose_and_answer(&by, Command::Txn(txn), operation.into()).await?;
+        let answer = self.propose_and_answer(&by, Command::Txn(txn), operation).await?;
         Ok(answer.map(|reply| match reply {
-            Reply::Txn(reply) => txn_response(self.header_now(reply.revision), reply),
+            Reply::Txn(reply) => response::txn(self.header_now(reply.revision), reply),
             other => unreachable!("a transaction is not answered with {other:?}"),
         }))
     }
@@ -287,7 +284,7 @@ impl ServiceContext {
         self.metrics.operations(operations);
         let answer = answer.map_err(refusal::status)?;
         by.record.add_read_txn(&txn, &answer.message);
-        Ok(answer.map(|reply| txn_response(self.header_in(term, reply.revision), reply)))
+        Ok(answer.map(|reply| response::txn(self.header_in(term, reply.revision), reply)))
     }
 
     /// The error for an invalid request: if it does not fit the quota either, that error takes
@@ -313,9 +310,9 @@ impl ServiceContext {
         &self,
         by: &CallerIdentity,
         command: Command,
-        operation: impl Into<Operation>,
+        operation: pb::InternalRaftRequest,
     ) -> Result<Reply, Status> {
-        Ok(self.propose_and_answer(by, command, operation.into()).await?.message)
+        Ok(self.propose_and_answer(by, command, operation).await?.message)
     }
 
     /// The same for a command whose response may be large.
@@ -323,11 +320,11 @@ impl ServiceContext {
         &self,
         by: &CallerIdentity,
         command: Command,
-        operation: Operation,
+        operation: pb::InternalRaftRequest,
     ) -> Result<Outlined<Reply>, Status> {
         let CallerIdentity { span, record, account, .. } = by;
         // A request for a token is not authenticated yet.
-        let identity = match operation.authenticates() {
+        let identity = match operation.authenticate.is_some() {
             false => self.identify(by).await.inspect_err(|_| record.refused(&command))?,
             true => None,
         };
@@ -387,7 +384,7 @@ pub(super) async fn read_range_at(
     header: Option<pb::ResponseHeader>,
     range: &Range,
 ) -> Result<Outlined<pb::RangeResponse>, Status> {
-    let response = |reply| range_response(header, reply);
+    let response = |reply| response::range(header, reply);
     if view.kv.is_small_range(range) {
         return Ok(Outlined::whole(response(view.kv.range(range).map_err(refusal::status)?)));
     }
@@ -459,42 +456,6 @@ fn is_timeout(refusal: Refusal) -> bool {
 fn is_lost(refusal: Refusal) -> bool {
     is_timeout(refusal)
         || matches!(refusal, Refusal::ProposalDropped | Refusal::NoLeader | Refusal::Stopped)
-}
-
-fn txn_response(header: Option<pb::ResponseHeader>, reply: TxnReply) -> pb::TxnResponse {
-    let inside = |revision| Some(pb::ResponseHeader { revision, ..Default::default() });
-    let responses = reply.replies.into_iter().map(|reply| {
-        let response = match reply {
-            OpReply::Range(reply) => {
-                Inner::ResponseRange(range_response(inside(reply.revision), reply))
-            }
-            OpReply::Put(reply) => Inner::ResponsePut(put_response(inside(reply.revision), reply)),
-            OpReply::Delete(reply) => {
-                Inner::ResponseDeleteRange(delete_response(inside(reply.revision), reply))
-            }
-            // As in etcd, the header of an inner transaction is empty but present.
-            OpReply::Txn(reply) => Inner::ResponseTxn(txn_response(inside(0), reply)),
-        };
-        pb::ResponseOp { response: Some(response) }
-    });
-    pb::TxnResponse { header, succeeded: reply.succeeded, responses: responses.collect() }
-}
-
-fn range_response(header: Option<pb::ResponseHeader>, reply: RangeReply) -> pb::RangeResponse {
-    let kvs = reply.records.into_iter().map(Stored).collect();
-    pb::RangeResponse { header, kvs, more: reply.more, count: reply.count }
-}
-
-fn put_response(header: Option<pb::ResponseHeader>, reply: PutReply) -> pb::PutResponse {
-    pb::PutResponse { header, prev_kv: reply.prev.map(Stored) }
-}
-
-fn delete_response(
-    header: Option<pb::ResponseHeader>,
-    reply: DeleteReply,
-) -> pb::DeleteRangeResponse {
-    let prev_kvs = reply.prevs.into_iter().map(Stored).collect();
-    pb::DeleteRangeResponse { header, deleted: reply.deleted, prev_kvs }
 }
 
 fn is_plain(range: &Range) -> bool {

@@ -13,11 +13,9 @@
 //! | `listen` | shards and their ports |
 //! | `driver` | the loop around `keel_core::Node` |
 //! | `startup` | from a directory to a running server |
-//! | `compat` | functions of released versions |
 
 pub mod archive;
 mod autopilot;
-mod compat;
 pub mod config;
 mod driver;
 pub mod links;
@@ -29,8 +27,6 @@ mod service;
 mod startup;
 mod storage;
 
-#[allow(deprecated, reason = "programs that use it are told")]
-pub use compat::{load_initial_state, recover, start, start_with_handover};
 pub use config::Config;
 pub use config::traffic::Traffic;
 pub use driver::publisher::StatePublisher;
@@ -46,4 +42,5 @@ pub use runtime::{DeadlineTimer, Listener, ServerRuntime, Socket};
 pub use service::BoxedService;
 pub use startup::actions::InitialState;
 pub use startup::registry;
-pub use startup::server::{RunningServer, ServerParts, start_member};
+pub use startup::server::{RunningServer, ServerParts, start};
+pub use storage::{read_files, write_log};

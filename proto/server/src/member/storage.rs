@@ -8,8 +8,7 @@ use keel_core::storage::wal::LogOwner;
 use keel_core::{Index, NodeId, Planner};
 use keel_host::Failure;
 use keel_host::disk::{DiskFailure, damaged, damaged_at};
-use keel_host::storage::{Disk, StageRecord, Storage};
-use std::io::ErrorKind;
+use keel_host::storage::Storage;
 use std::path::Path;
 
 /// Reads everything that the planner needs, and executes the plans that must precede all others. It keeps
@@ -38,14 +37,14 @@ pub(super) fn read_member(
 }
 
 /// What is intact in damaged files.
-pub(super) fn salvage_member(disk: &mut dyn Disk) -> Result<Recovered, Failure> {
+pub(super) fn salvage_member(disk: &mut dyn Storage) -> Result<Recovered, Failure> {
     let files = disk.list()?.into_iter();
     let readable = files.filter_map(|(file, len)| Some((file, disk.read(file, 0..len).ok()?)));
     Ok(salvage(&readable.collect()).recovered)
 }
 
-/// `options` names the owner of new files; a directory with an owner keeps it.
-pub(super) fn read_files(
+/// Reads everything that the planner needs. `options` names the owner of new files; a directory with an owner keeps it.
+pub fn read_files(
     disk: &mut dyn Storage,
     mut options: FileOptions,
     dir: &Path,
@@ -69,7 +68,7 @@ pub(super) fn read_files(
 }
 
 /// The owner of files that cannot be recovered.
-pub(super) fn owner_of_log(disk: &mut dyn Disk) -> Option<LogOwner> {
+pub(super) fn owner_of_log(disk: &mut dyn Storage) -> Option<LogOwner> {
     let segments =
         disk.list().ok()?.into_iter().filter(|(file, _)| matches!(file, File::Segment(_)));
     let contents: Result<Vec<_>, _> = segments.map(|(file, len)| disk.read(file, 0..len)).collect();
@@ -77,7 +76,7 @@ pub(super) fn owner_of_log(disk: &mut dyn Disk) -> Option<LogOwner> {
 }
 
 /// Executes the plans of the log's lane, before the driver runs.
-pub(super) async fn write_log(disk: &mut dyn Disk, planner: &mut Planner) -> Result<(), Failure> {
+pub async fn write_log(disk: &mut dyn Storage, planner: &mut Planner) -> Result<(), Failure> {
     while let Some(plan) = planner.poll(Lane::Log) {
         disk.submit(plan);
         let end = disk.done().await;
@@ -88,7 +87,7 @@ pub(super) async fn write_log(disk: &mut dyn Disk, planner: &mut Planner) -> Res
 }
 
 /// The error for a damaged file, which may lie outside the data directory.
-fn refusal(disk: &dyn Disk, dir: &Path, damage: &Damage) -> Failure {
+fn refusal(disk: &dyn Storage, dir: &Path, damage: &Damage) -> Failure {
     match disk.path_of(damage.file) {
         Some(path) => damaged_at(&path, damage),
         None => damaged(dir, damage),
@@ -96,7 +95,7 @@ fn refusal(disk: &dyn Disk, dir: &Path, damage: &Damage) -> Failure {
 }
 
 /// Replaces the stage record, durably.
-pub(super) fn record(disk: &mut dyn StageRecord, stage: StartStage) -> Result<(), Failure> {
+pub(super) fn record(disk: &mut dyn Storage, stage: StartStage) -> Result<(), Failure> {
     if stage == StartStage::Settled && disk.is_unsettled() {
         disk.settled()?;
     }
@@ -104,11 +103,5 @@ pub(super) fn record(disk: &mut dyn StageRecord, stage: StartStage) -> Result<()
     if text.is_none() && disk.autopilot_note()?.is_none() {
         return Ok(());
     }
-    match disk.set_autopilot_note(text.as_deref()) {
-        // A released program's disk may have no place for it. An interrupted repair then needs `member add`.
-        Err(failure) if stage.is_repair() && failure.source.kind() == ErrorKind::Unsupported => {
-            Ok(())
-        }
-        result => Ok(result?),
-    }
+    Ok(disk.set_autopilot_note(text.as_deref())?)
 }

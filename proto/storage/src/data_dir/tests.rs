@@ -4,7 +4,7 @@ use super::change::make_all;
 use super::identity::DirStage;
 use super::{DataDir, LOCK_FILE, Layout, LayoutError, WAL_STAND_IN, is_stand_in_file, segments_in};
 use crate::EtcdDir;
-use crate::disk::{Disk, MapDisk};
+use crate::disk::MapDisk;
 use crate::offline::{NewDataDir, StoppedDataDir};
 use crate::portable::path_from_bytes;
 use keel_core::storage::disk::{DiskOp, File, Lane};
@@ -12,6 +12,7 @@ use keel_core::storage::planner::FileOptions;
 use keel_core::{HardState, Index, NodeId, Term, Write};
 use keel_host::disk::CommitMethod;
 use keel_host::storage;
+use keel_host::storage::Storage;
 use keel_runtime_testing::disk_suite::{lock, must};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -356,13 +357,13 @@ fn what_was_set_aside_last_is_taken_back_wherever_the_log_is() {
         let (dir, logs) = (home.path().join("data"), logs.map(|it| home.path().join(it)));
         let member = TestMember::create(dir.clone(), logs);
         fs::create_dir(dir.join("member.damaged-2")).expect("there is room");
-        member.start().take_back().expect("nothing is to do");
+        member.start().take_back(None).expect("nothing is to do");
         assert!(member.start().set_aside().expect("it can be moved").ends_with("damaged-3"));
         // A start that was interrupted while it wrote another state.
         member.layout().begin().expect("there is room");
         let mut disk = member.start();
         disk.remove_own_files().expect("they can be removed");
-        disk.take_back().expect("it can be moved");
+        disk.take_back(None).expect("it can be moved");
         disk.settled().expect("it was unsettled");
         drop(disk);
         assert_eq!(member.read_offline(), VOTE);
@@ -376,7 +377,7 @@ fn any_copy_is_listed_with_its_label_and_is_deleted_or_taken_back_with_its_log()
     let logs = home.path().join("logs");
     let member = TestMember::create(home.path().join("data"), Some(logs.clone()));
     let mut disk = member.start();
-    let quarantine = storage::Directory::quarantine(&disk).expect("it has one");
+    let quarantine = disk.quarantine().expect("it has one");
     let list = || {
         let copies = quarantine.list().blocking_recv().expect("it ends").expect("it can be listed");
         copies.into_iter().map(|it| (it.number, it.label)).collect::<Vec<_>>()
@@ -392,7 +393,7 @@ fn any_copy_is_listed_with_its_label_and_is_deleted_or_taken_back_with_its_log()
         .expect("it is there");
     assert_eq!(list(), [(1, Some("first".into())), (4, None)]);
     assert!(!logs.join("damaged-2").exists() && !logs.join("damaged-3").exists());
-    storage::Directory::take_back(&mut disk, Some(1)).expect("it can be moved");
+    disk.take_back(Some(1)).expect("it can be moved");
     disk.settled().expect("it was unsettled");
     drop(disk);
     assert_eq!(member.read_offline(), VOTE);
@@ -438,7 +439,7 @@ fn a_quarantine_stays_on_the_volume_of_a_linked_member_also_after_a_kill() {
         }
         member.start().check().expect("what is left is new");
         assert!(member.segments().is_empty() && volume.join("member.damaged-1/snap/db").exists());
-        member.start().take_back().expect("it can be moved");
+        member.start().take_back(None).expect("it can be moved");
         assert!(link.is_symlink() && member.read_offline() == VOTE);
     }
     move_log_to("member.damaged-1.returning");

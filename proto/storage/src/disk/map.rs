@@ -251,7 +251,7 @@ impl AsRef<[u8]> for MappedPart {
         // SAFETY: the part lies within the mapping (checked in `slice_of`), which lives as long
         // as `self`. Meanwhile `Readers` keeps this process from truncating the file, and the
         // directory's lock keeps other processes from it. These bytes never change: callers of
-        // `Disk::read` ask only for sealed parts, and a file's writer only appends behind them. No
+        // `Storage::read` ask only for sealed parts, and a file's writer only appends behind them. No
         // slice contains bytes that are still written.
         unsafe {
             let start = self.mapping.map.as_ptr().add(self.part.start);

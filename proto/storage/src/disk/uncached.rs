@@ -11,7 +11,7 @@ use std::path::Path;
 /// Direct I/O needs the offset, the length and the buffer at multiples of the device's block size.
 const ALIGNMENT: usize = 4096;
 
-/// See [`Disk::read_uncached`](keel_host::storage::Disk::read_uncached).
+/// See [`Storage::read_uncached`](keel_host::storage::Storage::read_uncached).
 pub(super) fn read(path: &Path, part: &Range<u64>) -> io::Result<Bytes> {
     crate::tuning::read_direct(path, |file| read_aligned(&file, part))
 }

@@ -1,4 +1,4 @@
-//! Tests that every implementation of [`Disk`] must pass.
+//! Tests that every implementation of [`Storage`] must pass.
 //!
 //! Each call of `open` opens the same directory again, as a restart does. Segment 1 of every test
 //! consists of a few pages of zeros.
@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use keel_core::Plan;
 use keel_core::storage::disk::{DiskOp, File, Lane};
-use keel_host::disk::Disk;
+use keel_host::storage::Storage;
 use std::fmt::Display;
 use std::path::Path;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const LOG: File = File::Segment(1);
 const STATE: File = File::State(7);
 
 /// Runs the whole suite, with a separate disk for each test.
-pub async fn all<D: Disk, O: FnMut() -> D>(mut fresh: impl FnMut() -> O) {
+pub async fn all<D: Storage, O: FnMut() -> D>(mut fresh: impl FnMut() -> O) {
     a_file_exists_once_it_is_published(fresh()).await;
     a_file_made_anew_shows_nothing_before_it_is_published(fresh()).await;
     what_was_synced_is_read_again(fresh()).await;
@@ -36,7 +36,7 @@ fn write(file: File, at: u64, pieces: &[&[u8]]) -> DiskOp {
     DiskOp::Write { file, at, bytes: pieces.iter().map(|p| Bytes::copy_from_slice(p)).collect() }
 }
 
-async fn run<D: Disk>(disk: &mut D, lane: Lane, ops: Vec<DiskOp>) -> Result<(), String> {
+async fn run<D: Storage>(disk: &mut D, lane: Lane, ops: Vec<DiskOp>) -> Result<(), String> {
     disk.submit(Plan { id: 77, lane, ops });
     let end = disk.done().await;
     assert_eq!(end.plan, 77);
@@ -44,15 +44,15 @@ async fn run<D: Disk>(disk: &mut D, lane: Lane, ops: Vec<DiskOp>) -> Result<(), 
 }
 
 /// Carries out a plan that must succeed.
-pub async fn must<D: Disk>(disk: &mut D, lane: Lane, ops: Vec<DiskOp>) {
+pub async fn must<D: Storage>(disk: &mut D, lane: Lane, ops: Vec<DiskOp>) {
     run(disk, lane, ops).await.expect("this plan succeeds");
 }
 
-async fn make<D: Disk>(disk: &mut D, file: File, len: u64) {
+async fn make<D: Storage>(disk: &mut D, file: File, len: u64) {
     must(disk, Lane::Bulk, vec![allocate(file, len), DiskOp::Publish { file }]).await;
 }
 
-async fn a_file_exists_once_it_is_published<D: Disk, O: FnMut() -> D>(mut open: O) {
+async fn a_file_exists_once_it_is_published<D: Storage, O: FnMut() -> D>(mut open: O) {
     let mut disk = open();
     assert_eq!(disk.list().expect("it can be read"), []);
     make(&mut disk, LOG, 3 * PAGE + 512).await;
@@ -68,7 +68,7 @@ async fn a_file_exists_once_it_is_published<D: Disk, O: FnMut() -> D>(mut open: 
     assert_eq!(disk.list().expect("it can be read").len(), 2);
 }
 
-async fn a_file_made_anew_shows_nothing_before_it_is_published<D: Disk, O: FnMut() -> D>(
+async fn a_file_made_anew_shows_nothing_before_it_is_published<D: Storage, O: FnMut() -> D>(
     mut open: O,
 ) {
     let begin = || {
@@ -99,7 +99,7 @@ async fn a_file_made_anew_shows_nothing_before_it_is_published<D: Disk, O: FnMut
     assert!(bytes == expected, "a write went to the file that was replaced");
 }
 
-async fn what_was_synced_is_read_again<D: Disk, O: FnMut() -> D>(mut open: O) {
+async fn what_was_synced_is_read_again<D: Storage, O: FnMut() -> D>(mut open: O) {
     let mut disk = open();
     make(&mut disk, LOG, 64 * PAGE).await;
     make(&mut disk, STATE, 0).await;
@@ -131,7 +131,7 @@ async fn what_was_synced_is_read_again<D: Disk, O: FnMut() -> D>(mut open: O) {
     assert!(state[..long.len()] == long && &state[long.len()..] == b"end", "the state differs");
 }
 
-async fn plans_of_a_lane_end_in_order<D: Disk, O: FnMut() -> D>(mut open: O) {
+async fn plans_of_a_lane_end_in_order<D: Storage, O: FnMut() -> D>(mut open: O) {
     let mut disk = open();
     make(&mut disk, LOG, 16 * PAGE).await;
     for id in 0..16 {
@@ -153,7 +153,7 @@ async fn plans_of_a_lane_end_in_order<D: Disk, O: FnMut() -> D>(mut open: O) {
     }
 }
 
-async fn the_log_does_not_wait_for_the_bulk<D: Disk, O: FnMut() -> D>(mut open: O) {
+async fn the_log_does_not_wait_for_the_bulk<D: Storage, O: FnMut() -> D>(mut open: O) {
     let mut disk = open();
     make(&mut disk, LOG, PAGE).await;
     let bulk = 1000;
@@ -172,7 +172,7 @@ async fn the_log_does_not_wait_for_the_bulk<D: Disk, O: FnMut() -> D>(mut open: 
     disk.done().await.result.expect("the last commit succeeds");
 }
 
-async fn a_removed_file_is_gone_but_its_slices_live<D: Disk, O: FnMut() -> D>(mut open: O) {
+async fn a_removed_file_is_gone_but_its_slices_live<D: Storage, O: FnMut() -> D>(mut open: O) {
     let mut disk = open();
     make(&mut disk, STATE, PAGE).await;
     must(&mut disk, Lane::Bulk, vec![write(STATE, 0, &[b"kept"]), DiskOp::Sync { file: STATE }])
@@ -186,7 +186,7 @@ async fn a_removed_file_is_gone_but_its_slices_live<D: Disk, O: FnMut() -> D>(mu
     assert_eq!(open().list().expect("it can be read"), []);
 }
 
-async fn a_file_grows_under_its_readers<D: Disk, O: FnMut() -> D>(mut open: O) {
+async fn a_file_grows_under_its_readers<D: Storage, O: FnMut() -> D>(mut open: O) {
     let mut disk = open();
     make(&mut disk, STATE, 0).await;
     let mut slices = Vec::new();
@@ -202,14 +202,14 @@ async fn a_file_grows_under_its_readers<D: Disk, O: FnMut() -> D>(mut open: O) {
     }
 }
 
-async fn a_short_file_is_named<D: Disk, O: FnMut() -> D>(mut open: O) {
+async fn a_short_file_is_named<D: Storage, O: FnMut() -> D>(mut open: O) {
     let mut disk = open();
     make(&mut disk, STATE, 10).await;
     let failure = disk.read(STATE, 0..11).expect_err("it is shorter").to_string();
     assert!(failure.contains(&STATE.name()), "{failure}");
 }
 
-async fn after_a_failure_a_lane_is_dead<D: Disk, O: FnMut() -> D>(mut open: O) {
+async fn after_a_failure_a_lane_is_dead<D: Storage, O: FnMut() -> D>(mut open: O) {
     let mut disk = open();
     make(&mut disk, LOG, PAGE).await;
     let missing = File::Segment(99);
@@ -239,7 +239,7 @@ pub fn lock<L, E: Display>(lock: impl Fn() -> Result<L, E>) -> L {
 }
 
 /// Runs the suite on disks in temporary directories.
-pub async fn in_directories<D: Disk>(open: impl Fn(&Path) -> D) {
+pub async fn in_directories<D: Storage>(open: impl Fn(&Path) -> D) {
     let homes: Vec<_> = (0..9).map(|_| tempfile::tempdir().expect("there is room")).collect();
     let mut homes = homes.iter();
     all(|| {
@@ -251,13 +251,13 @@ pub async fn in_directories<D: Disk>(open: impl Fn(&Path) -> D) {
 }
 
 /// Carries out a plan that fails, and returns the error.
-pub async fn fails<D: Disk>(disk: &mut D, lane: Lane, op: DiskOp) -> String {
+pub async fn fails<D: Storage>(disk: &mut D, lane: Lane, op: DiskOp) -> String {
     disk.submit(Plan { id: 1, lane, ops: vec![op] });
     disk.done().await.result.expect_err("it fails").to_string()
 }
 
 /// A failed sync is reported, and no later plan succeeds.
-pub async fn a_failed_sync_ends_the_lane<D: Disk>(open: impl Fn(&Path) -> D) {
+pub async fn a_failed_sync_ends_the_lane<D: Storage>(open: impl Fn(&Path) -> D) {
     let home = tempfile::tempdir().expect("there is room");
     let mut disk = open(home.path());
     // The kernel refuses to sync a device without storage. This is the only way to get a failing

@@ -17,7 +17,7 @@ use access::TurmoilAccess;
 use keel_core::Instant;
 use keel_core::storage::planner::FileOptions;
 use keel_host::BoxedTask;
-use keel_server::config::MemberConfig;
+use keel_server::config::Config;
 use keel_turmoil::Cluster;
 use std::rc::Rc;
 use std::time::Duration;
@@ -216,7 +216,7 @@ impl TurmoilRun {
     }
 }
 
-fn with_knobs(mut config: MemberConfig, at: usize, knobs: &Knobs) -> MemberConfig {
+fn with_knobs(mut config: Config, at: usize, knobs: &Knobs) -> Config {
     let keel_core::Config { id, cluster_id, .. } = config.node;
     config.node = keel_core::Config { id, cluster_id, ..member::config(at, knobs) };
     config.compaction_pace = member::compaction_pace(knobs);

@@ -3,7 +3,7 @@
 
 use crate::machine::clock::Clock;
 use keel_core::Instant;
-use keel_runtime_tokio::clock::ClockSpeed;
+use keel_machine::clock::ClockSpeed;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 

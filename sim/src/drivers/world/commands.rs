@@ -6,7 +6,7 @@ use crate::clients::grpc::{Connection, origin};
 use crate::judge::availability::effects::Cue;
 use crate::machine::member::name;
 use keel_core::NodeId;
-use keel_runtime_tokio::net::Net;
+use keel_machine::net::Net;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::cluster_client::ClusterClient;
 use pb::maintenance_client::MaintenanceClient;

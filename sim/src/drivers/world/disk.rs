@@ -17,10 +17,7 @@ use keel_core::store::mvcc::ReadAhead;
 use keel_host::disk::{Completion, DiskFailure};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::quarantine::Quarantine;
-use keel_host::storage::{
-    Directory, Disk, Failpoints, Identity, NextCompletion, SpillJob, StageRecord, StartRecord,
-    Storage, UncachedRead,
-};
+use keel_host::storage::{NextCompletion, SpillJob, Storage, UncachedRead};
 use keel_host::{BoxedTask, Failure};
 use keel_wire::files::{MemorySpill, Spill};
 use std::cell::Cell;
@@ -35,7 +32,7 @@ use tokio::time::Instant;
 
 /// The error number of a failed device.
 const EIO: i32 = 5;
-/// The most calls of [`Disk::done`] at one simulated time. More of them mean that the member's loop
+/// The most calls of [`Storage::done`] at one simulated time. More of them mean that the member's loop
 /// never waits, which would stop the simulation's time.
 const CALLS_MAX: u64 = 5000;
 
@@ -46,7 +43,7 @@ pub(super) struct WorldDisk {
     log: LaneWork,
     bulk: LaneWork,
     began: Instant,
-    /// The time of the last call of [`Disk::done`], and the number of earlier calls at that time.
+    /// The time of the last call of [`Storage::done`], and the number of earlier calls at that time.
     looked: Cell<(Instant, u64)>,
 }
 
@@ -223,9 +220,7 @@ fn name(op: &DiskOp) -> String {
     file.name()
 }
 
-impl Storage for WorldDisk {}
-
-impl Disk for WorldDisk {
+impl Storage for WorldDisk {
     fn list(&mut self) -> Result<Vec<(File, u64)>, DiskFailure> {
         Ok(self.machine.device.borrow().list())
     }
@@ -320,9 +315,7 @@ impl Disk for WorldDisk {
     fn run_with_spill(&mut self, job: SpillJob) -> BoxedTask {
         job(self.spill())
     }
-}
 
-impl Directory for WorldDisk {
     fn set_aside(&mut self) -> Result<String, DiskFailure> {
         self.machine.device.borrow_mut().set_aside();
         self.machine.unsettled.set(true);
@@ -355,16 +348,12 @@ impl Directory for WorldDisk {
         device.remove_own_files();
         Ok(())
     }
-}
 
-impl Identity for WorldDisk {
     fn check(&self) -> Result<(), Failure> {
         // The device has only numbered files, which are all the member's.
         Ok(())
     }
-}
 
-impl StageRecord for WorldDisk {
     fn is_unsettled(&self) -> bool {
         self.machine.unsettled.get()
     }
@@ -391,9 +380,7 @@ impl StageRecord for WorldDisk {
         }
         Ok(())
     }
-}
 
-impl StartRecord for WorldDisk {
     fn start_times(&self) -> String {
         self.machine.device.borrow().start_times.clone()
     }
@@ -411,9 +398,7 @@ impl StartRecord for WorldDisk {
         self.machine.device.borrow_mut().deployment_stamp = Some(stamp);
         Ok(())
     }
-}
 
-impl Failpoints for WorldDisk {
     fn before_transition(&mut self, transition: Transition) -> Result<(), DiskFailure> {
         let mut probe = self.context.start_probe.borrow_mut();
         if !probe.as_mut().is_some_and(|kills| kills(&self.machine, transition)) {

@@ -9,9 +9,7 @@ use keel_core::members::{Cluster, Member};
 use keel_core::storage::planner::FileOptions;
 use keel_host::Failure;
 use keel_server::Config;
-use keel_server::config::{
-    CorruptionChecks, DRAIN, InitialMembership, Listen, MemberConfig, RollbackSetting,
-};
+use keel_server::config::{CorruptionChecks, DRAIN, InitialMembership, Listen, RollbackSetting};
 use keel_server::identity::Authentication;
 use keel_server::identity::passwords::{COSTS, Passwords};
 use std::net::SocketAddr;
@@ -42,10 +40,9 @@ impl Machine {
     /// Adds the settings that stay the same at each start, and the scenario's flags.
     pub(super) fn member_config(
         &self,
-        config: Config,
+        mut config: Config,
         knobs: &Knobs,
-    ) -> Result<MemberConfig, Failure> {
-        let mut config = MemberConfig::new(config);
+    ) -> Result<Config, Failure> {
         config.archive.clone_from(&self.archive.borrow());
         config.leader_priority = knobs.leader_priority(self.at);
         config.redirects_clients = knobs.redirect != 0;

@@ -17,7 +17,7 @@ use crate::machine::random::Random;
 use crate::run::{Report, Timeline, Violation};
 use keel_core::membership::autopilot::{CopyLabel, QuarantineReason};
 use keel_core::storage::disk::{DiskOp, File};
-use keel_core::{Boot, Config, Input, Instant, Node, NodeId, Order, Reply};
+use keel_core::{Boot, Config, Input, Instant, Node, NodeId, Order, Reply, Resources};
 use keel_host::Failure;
 use keel_process::HeldSnapshot;
 use keel_server::InputRecorder;
@@ -205,7 +205,7 @@ struct GrowingRecording {
 }
 
 impl InputRecorder for GrowingRecording {
-    fn record_boot(&mut self, _: &Config, _: &Boot, _: u64, _: Instant) {}
+    fn record_boot(&mut self, _: &Config, _: &Boot, _: u64, _: Instant, _: Resources) {}
 
     fn step(&mut self, node: &Node, _: Instant, _: &Input) {
         let bytes = match self.random.happens(2) {

@@ -16,9 +16,9 @@ use keel_core::storage::disk::{DiskOp, File, Lane};
 use keel_core::{Instant, NodeId, View};
 use keel_host::logger::{Level, LogFormat};
 use keel_host::{FailureKind, Logger, Stop};
+use keel_machine::clock::Clock;
 use keel_process::InitDaemon;
-use keel_runtime_tokio::clock::Clock;
-use keel_runtime_tokio::{World, start_with_recorder};
+use keel_runtime_tokio::internal::{World, start};
 use keel_server::archive::ArchiveWriter;
 use keel_server::config::AutopilotConfig;
 use keel_server::{Config, Handle, InputRecorder};
@@ -312,13 +312,13 @@ impl Machine {
             Some(Leak::Chance) => entropy(),
             _ => Random::stream(context.knobs.seed, &chance).number(),
         };
-        let disk = WorldDisk::new(Rc::clone(&context), Rc::clone(&self));
+        let disk = Box::new(WorldDisk::new(Rc::clone(&context), Rc::clone(&self)));
         let init = InitDaemon::none(&logger);
-        let world = World { net, disk, clock, seed, journal: logger, init };
+        let recorder = &|_, _| Ok(self.recorder.take());
+        let world = World { net, disk, clock, seed, logger, recorder, init };
         let config = self.member_config(config, &context.knobs);
         let life = async {
-            let recorder = |_, _| Ok(self.recorder.take());
-            let running = start_with_recorder(config?, world, Some(&recorder)).await?;
+            let running = start(config?, world).await?;
             self.handle.replace(Some(running.handle().clone()));
             self.stop.replace(Some(running.stopper()));
             running.ended().await

@@ -7,7 +7,7 @@ use crate::language::Knobs;
 use crate::machine::member::name;
 use crate::run::history::{History, Outcome};
 use keel_core::Instant;
-use keel_runtime_tokio::net::Net;
+use keel_machine::net::Net;
 use std::cell::RefCell;
 use std::io;
 

@@ -4,7 +4,7 @@ use super::PutBack;
 use keel_core::{Checkpoint, Keys};
 use keel_host::Logger;
 use keel_host::logger::{Level, LogFormat};
-use keel_runtime_tokio::clock::Clock;
+use keel_machine::clock::Clock;
 use keel_storage::encryption::Identities;
 use keel_storage::object_storage::StorageUrl;
 use keel_tools::archive::catalog::{ArchivePart, Catalog};

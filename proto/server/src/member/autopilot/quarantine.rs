@@ -5,7 +5,7 @@ use http::StatusCode;
 use keel_core::membership::autopilot::{CopyLabel, MemberStage, Survey, may_restore_copy};
 use keel_core::{Instant, NodeId};
 use keel_host::quarantine::{Pending, Quarantine, StoredCopy};
-use keel_host::storage::Directory;
+use keel_host::storage::Storage;
 use keel_host::{Host, Logger, Time};
 use keel_wire::messages::autopilot::CopyStatus;
 use std::cell::{Cell, RefCell};
@@ -65,7 +65,7 @@ impl Copies {
 
 impl Pilot {
     /// Lists the copies, after the start may have changed them.
-    pub(in crate::member) async fn load_copies(&self, disk: &dyn Directory) {
+    pub(in crate::member) async fn load_copies(&self, disk: &dyn Storage) {
         let copies = &self.exchange.copies;
         *copies.store.lock().await = disk.quarantine();
         // Numbers are used again, so an old list must not outlive a failure.
@@ -176,7 +176,7 @@ impl Exchange {
 }
 
 /// Labels the files that are about to be quarantined. If that fails, they are merely never pruned.
-pub(in crate::member) fn label_files(disk: &dyn Directory, label: CopyLabel, logger: &Logger) {
+pub(in crate::member) fn label_files(disk: &dyn Storage, label: CopyLabel, logger: &Logger) {
     if let Some(Err(failure)) = disk.quarantine().map(|it| it.label(&label.encode())) {
         logger.warn("cannot label the quarantined copy", &[("error", failure.to_string().into())]);
     }

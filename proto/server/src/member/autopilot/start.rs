@@ -9,7 +9,7 @@ use keel_core::membership::autopilot::{
 };
 use keel_core::membership::startup::{OperatorRequests, Surveyed};
 use keel_core::{Boot, Command, Entry, Index, Instant, NodeId, Payload};
-use keel_host::storage::StartRecord;
+use keel_host::storage::Storage;
 use keel_host::{Host, Time};
 
 const NOT_RESTORED: &str = "not restoring --autopilot-restore-from: the cluster has other data; to replace \
@@ -28,7 +28,7 @@ impl Pilot {
     }
 
     /// Notes whether the files that were read have last run in another deployment, and reports their rollback mode.
-    pub(in crate::member) fn note_files(&mut self, disk: &dyn StartRecord, rollback: Option<u64>) {
+    pub(in crate::member) fn note_files(&mut self, disk: &dyn Storage, rollback: Option<u64>) {
         let own = self.settings.deployment.stamp();
         self.surveyor.signs.has_foreign_files = disk.deployment_stamp().is_some_and(|it| it != own);
         self.exchange.settings.update(|it| MemberSettings { rollback, ..it });
@@ -39,7 +39,7 @@ impl Pilot {
     }
 
     /// Makes the files this deployment's. A full disk must not keep the member from running.
-    pub(in crate::member) fn stamp_files(&self, disk: &mut dyn StartRecord) {
+    pub(in crate::member) fn stamp_files(&self, disk: &mut dyn Storage) {
         let own = self.settings.deployment.stamp();
         if disk.deployment_stamp() != Some(own)
             && let Err(why) = disk.set_deployment_stamp(own)

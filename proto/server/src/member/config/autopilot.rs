@@ -3,11 +3,9 @@
 use super::RootPassword;
 use super::backups::Backups;
 use crate::telemetry::autopilot::AutopilotStatus;
-use keel_core::Checkpoint;
 use keel_core::membership::autopilot::{Deployment, Peers};
 use keel_core::membership::startup::RestoreRequest;
-use keel_host::{BoxedTask, Stop};
-use std::fmt::Debug;
+use keel_host::Stop;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,11 +22,9 @@ pub struct AutopilotConfig {
     pub may_found_alone: bool,
     /// Whether members that are all empty restore the archive (`--autopilot-restore`).
     pub may_restore: bool,
-    /// The archive, if there is one.
-    pub archive: Option<Arc<dyn ArchiveReader>>,
     /// Enables authentication before clients are served (`--autopilot-root-password-file`).
     pub root_password: Option<RootPassword>,
-    /// Takes the place of `archive`, and also reads the source to restore.
+    /// Reads the archive and the source to restore, if there is either.
     #[doc(hidden)]
     pub backups: Option<Arc<dyn Backups>>,
     /// `--autopilot-restore-from`.
@@ -52,7 +48,6 @@ impl AutopilotConfig {
             peers,
             may_found_alone: false,
             may_restore: false,
-            archive: None,
             root_password: None,
             backups: None,
             restore_from: None,
@@ -61,14 +56,4 @@ impl AutopilotConfig {
             status: AutopilotStatus::default(),
         }
     }
-}
-
-/// Reads the archive for a member that is about to found a cluster. Its tasks run on any runtime and must not
-/// block. An error is one line for the operator; the call is repeated later.
-pub trait ArchiveReader: Debug + Send + Sync {
-    /// Whether the archive holds anything of any cluster.
-    fn holds_data(&self) -> BoxedTask<Result<bool, String>>;
-
-    /// The state at the newest moment of the archive.
-    fn newest_state(&self) -> BoxedTask<Result<Arc<Checkpoint>, String>>;
 }

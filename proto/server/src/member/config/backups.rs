@@ -47,7 +47,9 @@ impl AutopilotConfig {
         &self,
         time: Duration,
     ) -> Result<BackupListing, RestoreWait> {
-        let backups = self.reader();
+        let Some(backups) = &self.backups else {
+            return Ok(BackupListing { own: Vec::new(), source: Ok(None), time });
+        };
         let list = async |place| {
             backups.list(place).await.map_err(|why| RestoreWait::Unreadable(place, why))
         };
@@ -65,48 +67,13 @@ impl AutopilotConfig {
         &self,
         backup: Backup,
     ) -> Result<Checkpoint, RestoreWait> {
-        let state = self
-            .reader()
-            .read(backup)
-            .await
-            .map_err(|why| RestoreWait::Unreadable(backup.place, why))?;
+        let backups = self.backups.as_ref().expect("only a backup that was listed is read");
+        let state =
+            backups.read(backup).await.map_err(|why| RestoreWait::Unreadable(backup.place, why))?;
         backup.verify(&state.cluster, &self.peers)?;
         let mut state = Arc::unwrap_or_clone(state);
         backup.descent().record(&mut state);
         Arc::make_mut(&mut state.cluster).removed.extend(self.archive_owner().receipt);
         Ok(state)
-    }
-
-    fn reader(&self) -> Arc<dyn Backups> {
-        self.backups.clone().unwrap_or_else(|| Arc::new(compat::OwnArchive(self.clone())))
-    }
-}
-
-mod compat {
-    use super::{
-        Arc, ArchivedCluster, AutopilotConfig, Backup, BackupPlace, Backups, BoxedTask, Checkpoint,
-    };
-    use keel_core::archive::ArchiveLabel;
-    use keel_core::membership::startup::ArchivedSpan;
-
-    /// Whatever an `ArchiveReader` holds is one cluster of this deployment.
-    #[derive(Debug)]
-    pub(super) struct OwnArchive(pub(super) AutopilotConfig);
-
-    impl Backups for OwnArchive {
-        fn list(&self, _: BackupPlace) -> BoxedTask<Result<Option<Vec<ArchivedCluster>>, String>> {
-            let labels = self.0.peers.iter().map(|url| ArchiveLabel::of_peer(url)).collect();
-            let span = Some(ArchivedSpan::default());
-            let cluster = ArchivedCluster { labels, span, ..ArchivedCluster::default() };
-            let archive = self.0.archive.clone();
-            Box::pin(async move {
-                let Some(archive) = archive else { return Ok(Some(Vec::new())) };
-                Ok(Some(Vec::from_iter(archive.holds_data().await?.then_some(cluster))))
-            })
-        }
-
-        fn read(&self, _: Backup) -> BoxedTask<Result<Arc<Checkpoint>, String>> {
-            self.0.archive.as_ref().expect("it has listed a cluster").newest_state()
-        }
     }
 }

@@ -2,35 +2,29 @@
 
 mod autopilot;
 mod backups;
-mod compat;
-mod member;
 mod node;
 mod rollback;
 mod root_password;
 pub(super) mod traffic;
 
-pub use autopilot::{ArchiveReader, AutopilotConfig};
+pub use autopilot::AutopilotConfig;
 #[doc(hidden)]
 pub use backups::Backups;
 #[doc(hidden)]
-pub use compat::{COMPACT_AT_QUOTA, DISCONNECT_CLIENTS, PEERS_RESTRICTED};
-pub use compat::{NO_REDIRECTS, UNSAFE_NO_FSYNC};
-#[doc(hidden)]
-pub use member::MemberConfig;
-#[doc(hidden)]
 pub use node::{CLUSTER_TOKEN_DEFAULT, default_node};
-// The released name. A deprecated type alias would break imports of the variants.
-pub use rollback::{EtcdVersion, RollbackSetting as WayBackSetting, RollbackSetting};
+pub use rollback::{EtcdVersion, RollbackSetting};
 pub use root_password::RootPassword;
 
 use super::archive::ArchiveWriter;
-use crate::api::Access;
+use crate::api::shadow::Shadow;
+use crate::api::{Access, RedirectMode};
 use crate::identity::Authentication;
 pub use crate::telemetry::audit::AuditLevel;
 use crate::telemetry::audit::AuditWriter;
 pub use crate::telemetry::metrics::FeatureGate;
 use crate::telemetry::spans::Tracing;
 use crate::telemetry::timing::SlowThresholds;
+use keel_core::limits::LEADER_PRIORITY_DEFAULT;
 use keel_core::members::Cluster;
 use keel_core::storage::planner::FileOptions;
 pub use keel_host::disk::CommitMethod;
@@ -48,7 +42,6 @@ use std::time::Duration;
 use traffic::Traffic;
 
 /// What a server needs to know before it starts.
-// A new setting goes into `MemberConfig`.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The data directory (`--data-dir`).
@@ -122,6 +115,25 @@ pub struct Config {
     pub tracing: Option<Tracing>,
     /// The recorder of all inputs of the node, if it is enabled (`--recorder-dir`).
     pub recording: Option<RecorderConfig>,
+    /// `--leader-priority`.
+    pub leader_priority: u8,
+    /// Whether clients are sent elsewhere while the member cannot serve (`--redirect-clients`).
+    pub redirects_clients: bool,
+    /// Whether the member also looks dead to them (`--disconnect-clients`).
+    pub disconnects_clients: bool,
+    /// Whether the oldest history goes before the quota is reached (`--compact-at-quota`).
+    pub compacts_at_quota: bool,
+    /// Whether writes are acknowledged before they are durable (`--unsafe-no-fsync`).
+    pub skips_syncs: bool,
+    /// How long a peer's stream may be silent (`--raft-read-timeout`). As in etcd, less than 5 s counts as 5 s.
+    pub peer_read_timeout: Duration,
+    /// Whether the peer port is known to admit those who are only clients.
+    pub has_open_peer_port: bool,
+    /// The link to the trial, if the member starts as a shadow (`--shadow-of`).
+    pub shadow: Option<Shadow>,
+    /// Whether the memory and the descriptors of the process are all the member's. Those of an embedded or a
+    /// simulated member are not.
+    pub owns_process: bool,
 }
 
 /// etcd's default quota, in bytes.
@@ -207,6 +219,15 @@ impl Config {
             backend: CommitMethod::default(),
             tracing: None,
             recording: None,
+            leader_priority: LEADER_PRIORITY_DEFAULT,
+            redirects_clients: true,
+            disconnects_clients: false,
+            compacts_at_quota: false,
+            skips_syncs: false,
+            peer_read_timeout: Duration::from_secs(5),
+            has_open_peer_port: false,
+            shadow: None,
+            owns_process: false,
         }
     }
 
@@ -286,6 +307,24 @@ impl Config {
             self.remarks.push(StartupLine { warns: true, text, fields });
             self.shards = most;
         }
+    }
+
+    pub(super) fn redirect_mode(&self) -> RedirectMode {
+        match (self.redirects_clients, self.disconnects_clients) {
+            (false, _) => RedirectMode::Off,
+            (true, false) => RedirectMode::Redirect,
+            (true, true) => RedirectMode::Disconnect,
+        }
+    }
+
+    /// The flags that `/metrics` shows, each with whether it is on.
+    pub(super) fn switches(&self) -> [(&'static str, bool); 4] {
+        [
+            ("compact-at-quota", self.compacts_at_quota),
+            ("disconnect-clients", self.disconnects_clients),
+            ("redirect-clients", self.redirects_clients),
+            ("unsafe-no-fsync", self.skips_syncs),
+        ]
     }
 
     /// The most bytes of the log that wait for the archive: as many as the store may have.

@@ -9,19 +9,14 @@ use std::time::Duration;
 /// Records the inputs of a node, and delays it by no more than a copy.
 pub trait InputRecorder {
     /// A node is about to be created.
-    fn record_boot(&mut self, config: &Config, boot: &Boot, seed: u64, now: Instant);
-
-    /// The same for a node whose resources are limited. Its replay needs them, too.
-    fn record_boot_with(
+    fn record_boot(
         &mut self,
         config: &Config,
         boot: &Boot,
         seed: u64,
         now: Instant,
-        _resources: Resources,
-    ) {
-        self.record_boot(config, boot, seed, now);
-    }
+        resources: Resources,
+    );
 
     /// It is about to process an input, which may be its last.
     fn step(&mut self, node: &Node, now: Instant, input: &Input);
@@ -57,7 +52,7 @@ pub struct RecordedNode {
 impl RecordedNode {
     /// Creates a node, and records it if there is a recorder.
     #[must_use]
-    pub fn with_resources(
+    pub fn new(
         config: Config,
         boot: Boot,
         seed: u64,
@@ -66,7 +61,7 @@ impl RecordedNode {
         mut recorder: Option<Box<dyn InputRecorder>>,
     ) -> RecordedNode {
         if let Some(recorder) = &mut recorder {
-            recorder.record_boot_with(&config, &boot, seed, now, resources);
+            recorder.record_boot(&config, &boot, seed, now, resources);
         }
         RecordedNode { node: Node::with_resources(config, boot, seed, now, resources), recorder }
     }

@@ -4,7 +4,7 @@ use crate::Metrics;
 use keel_core::storage::disk::Damage;
 use keel_core::{Instant, Planner};
 use keel_host::Logger;
-use keel_host::storage::{Disk, UncachedRead};
+use keel_host::storage::{Storage, UncachedRead};
 use std::io;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -24,7 +24,7 @@ impl Scrubber {
         &mut self,
         now: Instant,
         planner: &mut Planner,
-        disk: &mut dyn Disk,
+        disk: &mut dyn Storage,
     ) -> bool {
         let Some(read) = &mut self.read else {
             self.read =

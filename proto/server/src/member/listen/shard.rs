@@ -6,7 +6,7 @@ use super::hub;
 use super::listener::ClientTraffic;
 use super::peers::PeerConnections;
 use crate::member::autopilot::ClientGate;
-use crate::member::config::{Config, Limits, MemberConfig};
+use crate::member::config::{Config, Limits};
 use crate::member::monitor::{certificate_expiry, lifecycle_log};
 use crate::member::runtime::{ServerRuntime, Socket, loop_budget};
 use crate::{Handle, HubCall, HubRunner, Services, api};
@@ -40,7 +40,7 @@ pub struct Shard<R: ServerRuntime> {
     /// Its number. Shard 0 logs for the whole server.
     pub number: usize,
     pub(in crate::member) host: R,
-    pub(in crate::member) config: Arc<MemberConfig>,
+    pub(in crate::member) config: Arc<Config>,
     /// Sends requests to the driver.
     pub(in crate::member) handle: Handle,
     pub(in crate::member) services: Services,

@@ -3,7 +3,7 @@
 use crate::api::VERSION;
 use crate::identity::TokenKind;
 use crate::member::config::traffic::Traffic;
-use crate::member::config::{Config, Listen, MemberConfig, SET_MEMBER_LOCAL_ADDR, StartupLine};
+use crate::member::config::{Config, Listen, SET_MEMBER_LOCAL_ADDR, StartupLine};
 use keel_core::View;
 use keel_host::logger::{Logger, go_duration};
 use serde_json::Value;
@@ -95,11 +95,7 @@ pub fn recovered(logger: &Logger, tokens: &TokenKind, node: &keel_core::Config, 
 }
 
 /// Authentication guards only the clients' port, which an operator who has enabled it may not expect.
-pub(in crate::member) fn warn_of_open_peer_port(
-    logger: &Logger,
-    config: &MemberConfig,
-    view: &View,
-) {
+pub(in crate::member) fn warn_of_open_peer_port(logger: &Logger, config: &Config, view: &View) {
     if config.has_open_peer_port && view.auth.is_enabled() {
         logger.warn(
             "authentication is enabled, but any user who reaches the peer port can read and change the store; \
@@ -110,7 +106,7 @@ pub(in crate::member) fn warn_of_open_peer_port(
 }
 
 /// In rollback mode: etcd would start on more history than its own quota admits.
-pub(in crate::member) fn warn_of_history_for_etcd(logger: &Logger, config: &MemberConfig) {
+pub(in crate::member) fn warn_of_history_for_etcd(logger: &Logger, config: &Config) {
     if config.compacts_at_quota {
         let text = "--compact-at-quota keeps more history than fits etcd's quota: compact before a rollback, or give etcd a larger one";
         logger.warn(text, &[]);

@@ -111,12 +111,6 @@ impl Notes {
         }
     }
 
-    /// The same as [`on_peer_input`](Notes::on_peer_input).
-    #[deprecated(note = "renamed to `on_peer_input`")]
-    pub fn heard(&mut self, input: &PeerInput) {
-        self.on_peer_input(input);
-    }
-
     /// Logs when a peer becomes active or inactive.
     pub fn on_peer_input(&mut self, input: &PeerInput) {
         match input {

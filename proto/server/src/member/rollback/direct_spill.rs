@@ -7,7 +7,7 @@ use keel_core::storage::planner::Placed;
 use keel_core::store::mvcc::Chunk;
 use keel_core::{Plan, Planner};
 use keel_host::Failure;
-use keel_host::storage::Disk;
+use keel_host::storage::Storage;
 use keel_wire::files::Spill;
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -23,7 +23,7 @@ struct DirectSpill {
 
 /// Runs an import, whose chunks become those of the planner's first checkpoint.
 pub(super) async fn spill_into<T>(
-    disk: &mut dyn Disk,
+    disk: &mut dyn Storage,
     planner: &mut Planner,
     import: impl AsyncFnOnce(&mut dyn Spill) -> Result<T, Failure>,
 ) -> Result<T, Failure> {

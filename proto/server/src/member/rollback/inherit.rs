@@ -6,7 +6,7 @@ use super::settle::lowest_version;
 use crate::member::config::{Config, EtcdVersion, RollbackSetting};
 use keel_core::Boot;
 use keel_host::Failure;
-use keel_host::storage::Directory;
+use keel_host::storage::Storage;
 
 impl StoredRollback {
     /// The mode in which the member will run, also if rollback is suspended.
@@ -22,7 +22,7 @@ impl StoredRollback {
 
 /// Stores the mode with a state that is being installed, so that no crash separates the two. It reads back as
 /// suspended rollback, which the start resumes.
-pub(in crate::member) fn inherit(disk: &dyn Directory, minor: u64) -> Result<(), Failure> {
+pub(in crate::member) fn inherit(disk: &dyn Storage, minor: u64) -> Result<(), Failure> {
     let Some(files) = disk.etcd_files() else { return Ok(()) };
     files.bar()?;
     Ok(Marker { version: EtcdVersion::of_minor(minor), ..Marker::default() }.write(&*files)?)

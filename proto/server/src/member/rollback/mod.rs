@@ -24,7 +24,7 @@ use keel_core::storage::disk::{File, Lane};
 use keel_core::{Instant, Mark, Planner};
 use keel_host::Logger;
 use keel_host::disk::DiskFailure;
-use keel_host::storage::Disk;
+use keel_host::storage::Storage;
 use keel_wire::files::bbolt::stated_version;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -165,7 +165,7 @@ impl RollbackRunner {
     }
 
     /// Says what an etcd would find after this process.
-    pub(super) fn log_end(&self, disk: &dyn Disk) {
+    pub(super) fn log_end(&self, disk: &dyn Storage) {
         if !self.machine.is_active() {
             let text = "rollback is suspended: to go back to etcd, use `etcdutl migrate`";
             return self.logger.warn(text, &[]);
@@ -184,7 +184,7 @@ impl RollbackRunner {
 }
 
 /// The files that etcd does not use, as patterns for a shell. The log's directory may hold etcd's log too.
-fn own_files(disk: &dyn Disk) -> Option<String> {
+fn own_files(disk: &dyn Storage) -> Option<String> {
     let (manifest, segment) = disk.path_of(File::Manifest).zip(disk.path_of(File::Segment(1)))?;
     let [state, log] = [manifest.parent()?, segment.parent()?]
         .map(|dir| dir.display().to_string().replace('\'', r"'\''"));

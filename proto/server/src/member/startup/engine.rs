@@ -4,7 +4,7 @@ use super::actions::{self, InitialState};
 use crate::admission::Admission;
 use crate::member::archive::{ArchiveEnd, ArchiveParts, ArchiveTurn};
 use crate::member::autopilot::{PeerHost, Pilot};
-use crate::member::config::{AutopilotConfig, CompactionPace, MemberConfig};
+use crate::member::config::{AutopilotConfig, CompactionPace, Config};
 use crate::member::driver::publisher::StatePublisher;
 use crate::member::driver::recorder::{OpenRecorder, RecordedNode};
 use crate::member::driver::{Driver, MemberFiles, Scrubber, ServiceRequests, Shutdown};
@@ -55,7 +55,7 @@ pub(super) struct Engine<H> {
 
 /// What the parts of an engine are made from.
 pub(super) struct EngineBuilder<'a, H> {
-    pub(super) config: &'a MemberConfig,
+    pub(super) config: &'a Config,
     pub(super) host: &'a PeerHost<H>,
     pub(super) seed: u64,
     pub(super) logger: &'a Logger,
@@ -163,8 +163,7 @@ impl<H: ServerRuntime> EngineBuilder<'_, H> {
             .with_expired_revision(starts.as_ref().and_then(StartTimes::expired_revision))
             .shadowing(config.shadow.is_some())
             .spilling();
-        let mut node =
-            RecordedNode::with_resources(mine.clone(), boot, seed, now, resources, recorder);
+        let mut node = RecordedNode::new(mine.clone(), boot, seed, now, resources, recorder);
         if let Some(starts) = starts {
             record_start(starts, node.view().kv.revision(), disk, logger);
         }

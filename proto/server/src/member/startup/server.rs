@@ -9,7 +9,7 @@ use super::engine::{Engine, EngineBuilder};
 use crate::admission::{Admission, Supervisor};
 use crate::api::Redirection;
 use crate::member::autopilot::{PeerHost, Pilot, PilotEnd};
-use crate::member::config::MemberConfig;
+use crate::member::config::Config;
 use crate::member::driver::recorder::OpenRecorder;
 use crate::member::listen::early_ports::Handover;
 use crate::member::listen::shard::{Ready, Shard, ShardResults};
@@ -17,21 +17,20 @@ use crate::member::monitor::corruption::Corruption;
 use crate::member::monitor::{holders, memory_limit};
 use crate::member::runtime::ServerRuntime;
 use crate::{Handle, HubHandle, Metrics, Services};
-use keel_host::disk::{Disk, into_storage};
+use keel_host::storage::Storage;
 use keel_host::{AnyHost, Failure, Logger, Stop};
 use keel_transport::balancer::shares;
 use keel_transport::descriptors::assumed_connections;
-use std::marker::PhantomData;
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// What a runtime lends to one server.
-pub struct ServerParts<'a, R, D> {
+pub struct ServerParts<'a, R> {
     /// The runtime, on the thread of shard 0.
     pub host: R,
     /// The disk.
-    pub disk: D,
+    pub disk: Box<dyn Storage>,
     /// The seed of the core's randomness.
     pub seed: u64,
     /// The server's log.
@@ -51,7 +50,7 @@ pub struct ServerParts<'a, R, D> {
 }
 
 /// A server that has started. It works as long as [`run`](RunningServer::run) is polled.
-pub struct RunningServer<R, D> {
+pub struct RunningServer<R> {
     /// Sends requests to the server without a connection.
     pub handle: Handle,
     stop: Stop,
@@ -62,8 +61,6 @@ pub struct RunningServer<R, D> {
     reporters: usize,
     autopilot: Option<PilotEnd>,
     host: R,
-    /// Released programs name the type of their disk.
-    disk: PhantomData<D>,
 }
 
 /// Starts a server on this thread, which becomes shard 0's; `place` gives every further shard a
@@ -73,12 +70,12 @@ pub struct RunningServer<R, D> {
 ///
 /// The disk's data is unusable, this member does not fit the cluster, or an address for peers
 /// cannot be used.
-pub async fn start_member<R: ServerRuntime, D: Disk>(
-    config: &Arc<MemberConfig>,
-    parts: ServerParts<'_, R, D>,
+pub async fn start<R: ServerRuntime>(
+    config: &Arc<Config>,
+    parts: ServerParts<'_, R>,
     handover: Option<Handover<R>>,
     place: impl Fn(Shard<R>) -> Result<(), Failure>,
-) -> Result<RunningServer<R, D>, Failure> {
+) -> Result<RunningServer<R>, Failure> {
     let ServerParts { host, disk, seed, logger, metrics, recorder, descriptors, .. } = parts;
     let (stop, cut) = (parts.stop, parts.cut);
     let (hubs, calls): (Vec<_>, Vec<_>) =
@@ -95,7 +92,7 @@ pub async fn start_member<R: ServerRuntime, D: Disk>(
         admission: &admission,
         stop: &stop,
     };
-    let engine = builder.build(into_storage(disk), pilot.as_mut(), recorder, hubs.clone());
+    let engine = builder.build(disk, pilot.as_mut(), recorder, hubs.clone());
     let (engine, peers, info) = engine.await?;
     let handle = peers.handle.clone();
     host.spawn(holders::release_views(
@@ -179,11 +176,10 @@ pub async fn start_member<R: ServerRuntime, D: Disk>(
         let supervisor = Supervisor::new(&admission, shards * listeners, logger.clone());
         host.supervise(supervisor, config.limits.memory_bytes, &logger);
     }
-    let disk = PhantomData;
-    Ok(RunningServer { handle, stop, engine, results, reporters, autopilot, host, disk })
+    Ok(RunningServer { handle, stop, engine, results, reporters, autopilot, host })
 }
 
-impl<R: ServerRuntime, D: Disk> RunningServer<R, D> {
+impl<R: ServerRuntime> RunningServer<R> {
     /// Runs the driver, waits for the shards, and then lets the driver write its last checkpoint.
     /// The first failure ends all of them.
     ///

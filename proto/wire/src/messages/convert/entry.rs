@@ -13,43 +13,7 @@ use keel_core::{Entry, EntryKind, LeaseId, NodeId, Payload, Proposal, RawEntry, 
 use prost::Message;
 use std::sync::Arc;
 
-/// Bytes behind a request that its entry's header takes, unless a user's name is very long.
-#[deprecated(note = "an entry is always a copy of its request")]
-pub const ENTRY_HEADER_ROOM: usize = 128;
-
-/// The content of an entry, without its header.
-#[derive(Debug)]
-pub struct Operation(pb::InternalRaftRequest);
-
-impl From<pb::InternalRaftRequest> for Operation {
-    fn from(request: pb::InternalRaftRequest) -> Operation {
-        Operation(request)
-    }
-}
-
-impl Operation {
-    /// A put.
-    #[deprecated(note = "convert an `InternalRaftRequest`")]
-    #[must_use]
-    pub fn put(put: pb::PutRequest, _framed: Option<Bytes>) -> Operation {
-        Operation(pb::InternalRaftRequest { put: Some(put), ..Default::default() })
-    }
-
-    /// A transaction.
-    #[deprecated(note = "convert an `InternalRaftRequest`")]
-    #[must_use]
-    pub fn txn(txn: pb::TxnRequest, _framed: Option<Bytes>) -> Operation {
-        Operation(pb::InternalRaftRequest { txn: Some(txn), ..Default::default() })
-    }
-
-    /// Whether it asks for a token.
-    #[must_use]
-    pub fn authenticates(&self) -> bool {
-        self.0.authenticate.is_some()
-    }
-}
-
-/// Makes a proposal of a command and its operation, on behalf of the user `by`.
+/// Makes a proposal of a command and of the request that it was converted from, on behalf of the user `by`.
 ///
 /// # Errors
 ///
@@ -57,14 +21,13 @@ impl Operation {
 pub fn propose(
     ticket: Ticket,
     command: Command,
-    operation: impl Into<Operation>,
+    mut request: pb::InternalRaftRequest,
     by: Option<Identity>,
     bytes_max: usize,
 ) -> Result<Proposal, BadRequest> {
     if names::has_escapes(&command, by.as_ref()) {
         return Err(BadRequest::NameNotUtf8);
     }
-    let Operation(mut request) = operation.into();
     let (username, auth_revision) =
         by.as_ref().map(|by| (by.user.clone(), by.revision)).unwrap_or_default();
     request.header = Some(pb::RequestHeader { id: ticket.0, username, auth_revision });

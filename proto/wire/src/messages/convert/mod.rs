@@ -11,6 +11,7 @@ mod known_fields;
 mod names;
 mod range_checks;
 pub mod request;
+pub mod response;
 pub(crate) mod v2;
 
 pub use change::{
@@ -18,6 +19,5 @@ pub use change::{
 };
 #[doc(hidden)]
 pub use entry::propose_again;
-#[allow(deprecated, reason = "programs that use it are told")]
-pub use entry::{ENTRY_HEADER_ROOM, Operation, decode_entry, propose};
+pub use entry::{decode_entry, propose};
 pub use keys::keys;

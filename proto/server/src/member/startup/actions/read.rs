@@ -9,7 +9,7 @@ use keel_core::membership::startup::FoundMember;
 use keel_core::storage::planner::Recovered;
 use keel_core::store::mvcc::ReadAhead;
 use keel_core::{Boot, HardState, Index, NodeId, Planner, Restored, Term};
-use keel_host::storage::Disk;
+use keel_host::storage::Storage;
 use keel_host::{AnyHost, Failure, Logger};
 use keel_wire::files::bbolt::check_names;
 use keel_wire::messages::bootstrap;
@@ -42,7 +42,7 @@ impl ReadMember {
     pub(super) fn new(
         (planner, recovered, mut rollback): (Planner, Recovered, StoredRollback),
         owner: (u64, NodeId),
-        disk: &dyn Disk,
+        disk: &dyn Storage,
         config: &Config,
         logger: &Logger,
     ) -> Result<ReadMember, Failure> {
@@ -105,7 +105,7 @@ impl ReadMember {
         config: &Config,
         introduced: Option<Cluster>,
         voted_until: Term,
-        disk: &dyn Disk,
+        disk: &dyn Storage,
         logger: &Logger,
     ) -> Result<(InitialState, Option<RollbackRunner>), Failure> {
         let ReadMember { owner: (cluster_id, id), mut boot, planner, rollback } = self;
