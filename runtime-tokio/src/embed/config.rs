@@ -1,20 +1,17 @@
 //! The configuration of an embedded server, and how it becomes that of a server.
 
 use crate::health::local_url;
-use keel_core::NodeId;
 use keel_core::node::AutoCompaction;
+use keel_host::logger::{Level, LogFormat, go_duration};
 use keel_host::tls::Credentials;
 use keel_host::{Failure, FailureKind, Logger};
 use keel_machine::clock::Clock;
+use keel_process::listen_address;
+use keel_process::parser::{self, Options, Settings};
 use keel_process::ports::{self, bind_socket};
-use keel_process::{aside, listen_address};
-use keel_server::config::{
-    self, CLUSTER_TOKEN_DEFAULT, InitialMembership, LISTEN_PEER, Level, Limits, Listen,
-    ListenAddress, LogFormat, default_node,
-};
-use keel_server::identity::Authentication;
-use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
+use keel_server::config::{InitialMembership, LISTEN_PEER, Listen, ListenAddress};
 use keel_wire::messages::urls;
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -22,7 +19,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// The configuration of an embedded server. Each value has the default of etcd's flag, except where
-/// it says otherwise.
+/// it says otherwise, and so has every flag that is not among them.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The member's name (`--name`).
@@ -49,7 +46,7 @@ pub struct Config {
     pub initial_cluster_token: String,
     /// Whether a member without data begins a cluster or joins one (`--initial-cluster-state`).
     pub initial: InitialMembership,
-    /// The interval of a leader's heartbeats (`--heartbeat-interval`).
+    /// The interval of a leader's heartbeats, in whole milliseconds (`--heartbeat-interval`).
     pub heartbeat: Duration,
     /// How long followers wait for a heartbeat before they hold an election (`--election-timeout`).
     pub election: Duration,
@@ -77,31 +74,71 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Config {
-        let limits = Limits::default();
-        let node = default_node(NodeId::NONE, 0, String::from("default"), Vec::new());
+        let flags = Options::or_defaults(&Settings::defaults());
         let any_port = vec![String::from("http://127.0.0.1:0")];
         Config {
-            name: node.name,
+            name: flags.name,
             data_dir: None,
             listen_client_urls: any_port.clone(),
             listen_peer_urls: any_port,
             advertise_client_urls: Vec::new(),
             advertise_peer_urls: Vec::new(),
             initial_cluster: String::new(),
-            initial_cluster_token: String::from(CLUSTER_TOKEN_DEFAULT),
-            initial: InitialMembership::New,
-            heartbeat: node.heartbeat,
-            election: node.election,
-            quota_bytes: 0,
-            snapshot_count: node.snapshot_count,
-            auto_compaction: node.auto_compaction,
-            request_bytes: limits.request_bytes,
-            txn_ops: limits.txn_ops,
+            initial_cluster_token: flags.initial_cluster_token,
+            initial: flags.initial_cluster_state,
+            heartbeat: flags.heartbeat_interval,
+            election: flags.election_timeout,
+            quota_bytes: flags.quota_backend_bytes,
+            snapshot_count: flags.snapshot_count,
+            auto_compaction: AutoCompaction::Off,
+            request_bytes: flags.max_request_bytes,
+            txn_ops: flags.max_txn_ops,
             threads: NonZeroUsize::MIN,
             tls: Credentials::default(),
             logger: Logger::silent(),
             start_timeout: Duration::from_secs(60),
         }
+    }
+}
+
+impl Config {
+    /// Its values as flags, except for the directory, whose path may not be text.
+    fn flags(&self) -> Vec<String> {
+        let mut flags = vec![
+            format!("--name={}", self.name),
+            format!("--listen-client-urls={}", self.listen_client_urls.join(",")),
+            format!("--listen-peer-urls={}", self.listen_peer_urls.join(",")),
+            format!("--advertise-client-urls={}", self.advertise_client_urls.join(",")),
+            format!("--initial-advertise-peer-urls={}", self.advertise_peer_urls.join(",")),
+            format!("--initial-cluster-token={}", self.initial_cluster_token),
+            format!("--heartbeat-interval={}", self.heartbeat.as_millis()),
+            format!("--election-timeout={}", self.election.as_millis()),
+            format!("--quota-backend-bytes={}", self.quota_bytes),
+            format!("--snapshot-count={}", self.snapshot_count),
+            format!("--max-request-bytes={}", self.request_bytes),
+            format!("--max-txn-ops={}", self.txn_ops),
+            // A mapped log raises SIGBUS if its disk fails, and the signals are the program's.
+            String::from("--wal-commit=write"),
+        ];
+        if !self.initial_cluster.is_empty() {
+            flags.push(format!("--initial-cluster={}", self.initial_cluster));
+        }
+        flags.push(String::from(match self.initial {
+            InitialMembership::New => "--initial-cluster-state=new",
+            InitialMembership::Existing => "--initial-cluster-state=existing",
+            InitialMembership::Alone => "--force-new-cluster",
+        }));
+        match self.auto_compaction {
+            AutoCompaction::Off => {}
+            AutoCompaction::Periodic(period) => {
+                flags.push(format!("--auto-compaction-retention={}", go_duration(period)));
+            }
+            AutoCompaction::Revision(kept) => {
+                flags.push(String::from("--auto-compaction-mode=revision"));
+                flags.push(format!("--auto-compaction-retention={kept}"));
+            }
+        }
+        flags
     }
 }
 
@@ -115,8 +152,6 @@ pub fn log_to(level: Level, output: impl Write + Send + 'static) -> Logger {
 pub(super) struct ChosenConfig {
     pub(super) config: Config,
     pub(super) home: Option<TempDir>,
-    listen_client: Vec<Listen>,
-    listen_peer: Vec<Listen>,
     /// Keep the ports until the server listens on them.
     _ports: Vec<socket2::Socket>,
 }
@@ -124,13 +159,13 @@ pub(super) struct ChosenConfig {
 impl ChosenConfig {
     pub(super) fn new(mut config: Config) -> Result<ChosenConfig, Failure> {
         let mut ports = Vec::new();
-        let listen_client = choose_urls(
+        choose_urls(
             ["--listen-client-urls", "--advertise-client-urls"],
             &mut config.listen_client_urls,
             &mut config.advertise_client_urls,
             &mut ports,
         )?;
-        let listen_peer = choose_urls(
+        choose_urls(
             [LISTEN_PEER, "--initial-advertise-peer-urls"],
             &mut config.listen_peer_urls,
             &mut config.advertise_peer_urls,
@@ -140,7 +175,7 @@ impl ChosenConfig {
             Some(_) => None,
             None => Some(temporary_dir()?),
         };
-        Ok(ChosenConfig { config, home, listen_client, listen_peer, _ports: ports })
+        Ok(ChosenConfig { config, home, _ports: ports })
     }
 
     /// This member in the form of `--initial-cluster`.
@@ -150,46 +185,17 @@ impl ChosenConfig {
         pairs.collect::<Vec<_>>().join(",")
     }
 
-    /// The configuration of the server.
+    /// The configuration of the server, as the flags of the same values give it.
     pub(super) fn server_config(&self) -> Result<keel_server::Config, Failure> {
-        let Config { name, initial_cluster_token: token, heartbeat, election, .. } = &self.config;
-        config::check_intervals(*heartbeat, *election).map_err(invalid)?;
-        let members = match self.config.initial_cluster.as_str() {
-            "" => self.as_initial_member(),
-            members => members.to_owned(),
-        };
-        let refused = |why| invalid(format!("--initial-cluster: {why}"));
-        let initial = InitialCluster::parse(&members).map_err(refused)?;
-        let id = member_id(initial.urls_of(name).map_err(refused)?, token);
-        let cluster = initial.cluster(token).map_err(refused)?;
-        let usual =
-            default_node(id, cluster.id, name.clone(), self.config.advertise_client_urls.clone());
-        let node = keel_core::Config {
-            heartbeat: *heartbeat,
-            election: *election,
-            snapshot_count: self.config.snapshot_count,
-            quota_bytes: match self.config.quota_bytes {
-                0 => usual.quota_bytes,
-                bytes => bytes,
-            },
-            auto_compaction: self.config.auto_compaction,
-            ..usual
-        };
         let home = self.home.as_ref().map(|home| home.path().join("data"));
-        let data_dir = self.config.data_dir.clone().or(home).unwrap_or_default();
+        let mut data_dir = OsString::from("--data-dir=");
+        data_dir.push(self.config.data_dir.clone().or(home).unwrap_or_default());
+        let flags = self.config.flags().into_iter().map(OsString::from).chain([data_dir]);
+        let parsed = parser::embedded(flags.collect())?;
         Ok(keel_server::Config {
-            listen_client: self.listen_client.clone(),
-            listen_peer: self.listen_peer.clone(),
-            advertise_peer_urls: self.config.advertise_peer_urls.clone(),
-            initial: self.config.initial,
             shards: self.config.threads,
-            limits: Limits {
-                request_bytes: self.config.request_bytes,
-                txn_ops: self.config.txn_ops,
-                ..Limits::default()
-            },
             tls: self.config.tls.clone(),
-            ..keel_server::Config::new(data_dir, node, cluster, Authentication::new(aside()))
+            ..parsed
         })
     }
 }
@@ -210,7 +216,7 @@ fn choose_urls(
     urls: &mut Vec<String>,
     advertised: &mut Vec<String>,
     ports: &mut Vec<socket2::Socket>,
-) -> Result<Vec<Listen>, Failure> {
+) -> Result<(), Failure> {
     let listens = urls.iter().map(|url| choose_port(flags[0], url, ports));
     let listens = listens.collect::<Result<Vec<_>, _>>()?;
     if listens.is_empty() {
@@ -222,7 +228,7 @@ fn choose_urls(
     }
     *advertised =
         urls::list(&advertised.join(",")).map_err(|why| invalid(format!("{}: {why}", flags[1])))?;
-    Ok(listens)
+    Ok(())
 }
 
 /// The address of a URL. A port is kept for the server, and chosen if it is 0.
@@ -256,4 +262,56 @@ fn temporary_dir() -> Result<TempDir, Failure> {
     dir.map_err(|error: io::Error| {
         Failure::new(format!("cannot make a temporary directory: {error}"))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keel_host::disk::CommitMethod;
+
+    fn parsed(config: Config) -> keel_server::Config {
+        ChosenConfig::new(config).and_then(|chosen| chosen.server_config()).expect("it is valid")
+    }
+
+    #[test]
+    fn each_value_reaches_the_member() {
+        let member = parsed(Config {
+            name: String::from("a"),
+            data_dir: Some(PathBuf::from("/nowhere/data")),
+            advertise_client_urls: vec![String::from("http://a.invalid:1")],
+            initial: InitialMembership::Existing,
+            heartbeat: Duration::from_millis(7),
+            election: Duration::from_millis(70),
+            quota_bytes: -1,
+            snapshot_count: 11,
+            request_bytes: 12,
+            txn_ops: 13,
+            ..Config::default()
+        });
+        let node = &member.node;
+        assert_eq!((&*node.name, &*node.client_urls[0]), ("a", "http://a.invalid:1"));
+        assert_eq!(
+            (member.data_dir.to_str(), member.initial),
+            (Some("/nowhere/data"), InitialMembership::Existing)
+        );
+        assert_eq!((node.heartbeat.as_millis(), node.election.as_millis()), (7, 70));
+        assert_eq!((node.quota_bytes, node.snapshot_count), (-1, 11));
+        assert_eq!((member.limits.request_bytes, member.limits.txn_ops), (12, 13));
+        for auto_compaction in [
+            AutoCompaction::Off,
+            AutoCompaction::Periodic(Duration::from_secs(90)),
+            AutoCompaction::Revision(5),
+        ] {
+            assert_eq!(
+                parsed(Config { auto_compaction, ..Config::default() }).node.auto_compaction,
+                auto_compaction
+            );
+        }
+    }
+
+    #[test]
+    fn the_process_stays_the_programs() {
+        let member = parsed(Config::default());
+        assert_eq!((member.backend, member.owns_process), (CommitMethod::Pwrite, false));
+    }
 }

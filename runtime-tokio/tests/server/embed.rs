@@ -5,7 +5,6 @@ use keel_host::tls::{Admission, ClientCredentials, Connector, Credentials, Serve
 use keel_host::{FailureKind, Host, http1};
 use keel_runtime_tokio::embed::{Config, Server, log_to};
 use keel_runtime_tokio::internal::TokioHost;
-use keel_server::config::InitialMembership;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use keel_wire::messages::pb::v3lockpb::LockRequest;
 use keel_wire::messages::pb::v3lockpb::lock_client::LockClient;
@@ -100,13 +99,12 @@ fn what_cannot_start_is_reported_at_once() {
         ),
         (
             Config { initial_cluster: "b=http://127.0.0.1:1".into(), ..default() },
-            "--initial-cluster: couldn't find local name \"default\"",
+            "couldn't find local name \"default\"",
         ),
         (
             Config { election: Duration::from_millis(100), ..default() },
             "--election-timeout[100ms] should be at least as 5 times as",
         ),
-        (Config { initial: InitialMembership::Alone, ..default() }, "--force-new-cluster"),
     ];
     for (config, why) in table {
         let error = Server::start(config).expect_err(why);

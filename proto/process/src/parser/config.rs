@@ -67,7 +67,7 @@ impl CheckedConfig {
         authentication::check(&options)?;
         archive::check(&options)?;
         runtime::check(&options)?;
-        let mut config = Config { autopilot, ..member_config(&options)? };
+        let mut config = Config { autopilot, owns_process: true, ..member_config(&options)? };
         let tls = PortsTls::of(&options, &config)?;
         config.tls = tls.credentials(&options);
         Ok(CheckedConfig { options, tls, config })
@@ -128,7 +128,8 @@ impl CheckedConfig {
     }
 }
 
-fn member_config(options: &Options) -> Result<Config, SettingError> {
+/// All that follows from the values of the flags alone.
+pub(super) fn member_config(options: &Options) -> Result<Config, SettingError> {
     let (cluster, id) = cluster(options)?;
     let (log, audit) = logs(options)?;
     let node = node(options, id, cluster.id)?;
@@ -171,7 +172,6 @@ fn member_config(options: &Options) -> Result<Config, SettingError> {
         compacts_at_quota: options.compact_at_quota,
         skips_syncs: options.unsafe_no_fsync,
         peer_read_timeout: options.raft_read_timeout,
-        owns_process: true,
         ..Config::new(options.data_dir(), node, cluster, authentication::passwords(options))
     })
 }
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn embedded_and_simulated_members_have_the_defaults_of_the_flags() {
+    fn simulated_members_have_the_defaults_of_the_flags() {
         let node = read("--name=a").node;
         let (name, urls) = (node.name.clone(), node.client_urls.clone());
         let usual = keel_server::config::default_node(node.id, node.cluster_id, name, urls);

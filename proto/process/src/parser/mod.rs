@@ -42,6 +42,7 @@ pub use settings::{HEALTH, Invocation, Settings};
 
 use keel_host::settings::SettingError;
 use keel_server::Config;
+use std::ffi::OsString;
 
 /// Checks all settings, and reads the keys and passwords that they name.
 ///
@@ -60,4 +61,19 @@ pub fn config(settings: &Settings) -> Result<Config, SettingError> {
 /// The line that the server would end with.
 pub fn check(settings: &Settings) -> Result<(), SettingError> {
     CheckedConfig::of(settings)?.with_certificates().map(drop)
+}
+
+/// The configuration of a member inside another program. That program brings the TLS credentials, and its environment
+/// does not count.
+///
+/// # Errors
+///
+/// The line that the server would end with.
+pub fn embedded(flags: Vec<OsString>) -> Result<Config, SettingError> {
+    let Invocation::Serve(settings) = Settings::read(flags, [])? else {
+        return Err(SettingError::new("these flags start no server"));
+    };
+    let options = Options::of(&settings)?;
+    protection::check(&options)?;
+    config::member_config(&options)
 }

@@ -115,7 +115,9 @@ impl Settings {
         Ok(if asks_for_health { Invocation::Health(settings) } else { Invocation::Serve(settings) })
     }
 
-    fn defaults() -> Settings {
+    /// The settings without any flag.
+    #[must_use]
+    pub fn defaults() -> Settings {
         let all = flags().chain(flags::FILE_ONLY);
         Settings {
             values: all.map(|flag| (flag.name, flag.default.into())).collect(),
