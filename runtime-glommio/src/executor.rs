@@ -6,7 +6,7 @@ use glommio::{
     GlommioError, LocalExecutor, LocalExecutorBuilder, Placement, Task, TaskQueueHandle,
 };
 use keel_host::{BoxedTask, Failure, yield_now};
-use keel_process::usage::count_descriptors;
+use keel_machine::usage::count_descriptors;
 use std::cell::Cell;
 use std::io;
 use std::mem::ManuallyDrop;
@@ -34,7 +34,6 @@ thread_local! {
 /// # Errors
 ///
 /// What prevents the use of io_uring, and how to change it.
-#[doc(hidden)]
 pub fn reserve_rings() -> Result<(), Failure> {
     let make = || probe().and_then(|()| check_spare_memory()).and_then(|()| executor());
     RESERVED.set(Some(RESERVED.take().map_or_else(|| make().map(ManuallyDrop::new), Ok)?));
@@ -70,7 +69,6 @@ async fn with_final_rounds<F: Future>(main: F) -> F::Output {
 }
 
 /// Measures how many file descriptors the executor of a further shard holds.
-#[doc(hidden)]
 #[must_use]
 pub fn executor_descriptors() -> Option<usize> {
     let before = count_descriptors()?;

@@ -42,7 +42,6 @@ mod run;
 mod tests;
 
 pub use disk::ring_lane;
-#[doc(hidden)]
 pub use executor::{executor_descriptors, reserve_rings};
 pub use probe::probe;
 pub use run::serve;

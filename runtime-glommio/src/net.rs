@@ -7,10 +7,11 @@ use hyper_util::rt::TokioIo;
 use keel_host::net::{dial, resolve_first, tune};
 use keel_host::tls::Connector;
 use keel_host::{BoxedTask, Host, Logger, Time, yield_now};
-use keel_process::ports::bind_socket;
-use keel_process::usage::{self, Supervisor};
+use keel_machine::ports::bind_socket;
+use keel_machine::usage::{self, Supervisor};
 use keel_server::config::{ListenAddress, SOCKET_CLIENT};
-use keel_server::{Listener, ServerRuntime, SocketFile};
+use keel_server::{Listener, ServerRuntime};
+use keel_transport::socket_file::SocketFile;
 use keel_wire::messages::urls::socket_path;
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::future::poll_fn;
@@ -105,11 +106,11 @@ impl ServerRuntime for Ring {
     }
 
     fn memory_budget(&self, first: usize) -> Option<usize> {
-        keel_process::current_budget(first)
+        keel_machine::memory_limit::current_budget(first)
     }
 
     fn supervise(&self, supervisor: Supervisor, budget: usize, logger: &Logger) {
-        usage::supervise(supervisor, keel_process::is_share_of_limit(budget), logger);
+        usage::supervise(supervisor, keel_machine::memory_limit::is_share_of_limit(budget), logger);
     }
 
     fn timer(&self) -> MovableTimer {

@@ -6,7 +6,7 @@ use crate::net::{Ring, RingListener};
 use keel_host::disk::CommitMethod;
 use keel_host::{Failure, Logger, Stop, signals};
 use keel_process::{Recorder, ServerSetup};
-use keel_server::startup::{AdoptedPort, Handover, OpenPort, Startup};
+use keel_server::early_ports::{AdoptedPort, Handover, OpenPort, Startup};
 use keel_server::telemetry::metrics::Process;
 use keel_server::{Config, Metrics, ServerParts, Shard, lifecycle_log};
 use keel_storage::disk::MapDisk;

@@ -6,7 +6,7 @@ use keel_host::tls::Connector;
 use keel_host::{BoxedTask, Host, Logger};
 use keel_machine::clock::Clock;
 use keel_machine::net::{Connected, Net, TcpNet};
-use keel_process::usage::{self, Supervisor};
+use keel_machine::usage::{self, Supervisor};
 use keel_server::ServerRuntime;
 use keel_server::config::ListenAddress;
 use keel_wire::messages::urls::socket_path;
@@ -77,11 +77,11 @@ impl<N: Net> ServerRuntime for TokioHost<N> {
     }
 
     fn memory_budget(&self, first: usize) -> Option<usize> {
-        keel_process::current_budget(first)
+        keel_machine::memory_limit::current_budget(first)
     }
 
     fn supervise(&self, supervisor: Supervisor, budget: usize, logger: &Logger) {
-        usage::supervise(supervisor, keel_process::is_share_of_limit(budget), logger);
+        usage::supervise(supervisor, keel_machine::memory_limit::is_share_of_limit(budget), logger);
     }
 
     fn timer(&self) -> MovableTimer {

@@ -6,10 +6,10 @@ use keel_host::disk::CommitMethod;
 use keel_host::storage::Storage;
 use keel_host::{Failure, Logger, Stop, signals};
 use keel_machine::clock::Clock;
+use keel_machine::init_daemon::InitDaemon;
 use keel_machine::net::{Net, TcpNet};
-use keel_process::executor;
-use keel_process::{InitDaemon, Recorder, ServerSetup};
-use keel_server::startup::{Handover, Startup};
+use keel_process::{Recorder, ServerSetup, executor};
+use keel_server::early_ports::{Handover, Startup};
 use keel_server::telemetry::metrics::Process;
 use keel_server::{
     self, Config, Handle, Metrics, OpenRecorder, RunningServer, ServerParts, Shard, lifecycle_log,

@@ -1,11 +1,11 @@
 //! The thread that has the clients' ports until the member is ready, whichever runtime that has. See
-//! [`keel_server::startup`].
+//! [`keel_server::early_ports`].
 
 use crate::net::TokioHost;
 use keel_host::{BoxedTask, Failure, Logger};
 use keel_machine::net::{MachineListener, Net, TcpNet};
 use keel_process::{claim_ports, executor};
-use keel_server::startup::{
+use keel_server::early_ports::{
     AdoptedPort, OpenPort, Startup, connections_per_port, may_ask_for_page,
 };
 use keel_server::{Config, Listener, Traffic};

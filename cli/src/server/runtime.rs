@@ -2,10 +2,10 @@
 
 use keel_host::disk::CommitMethod;
 use keel_host::{Failure, Logger};
+use keel_machine::usage::count_descriptors;
 use keel_process::parser::RuntimeChoice;
-use keel_process::usage::count_descriptors;
 use keel_server::Config;
-use keel_server::startup::Startup;
+use keel_server::early_ports::Startup;
 use keel_tools::exit::ExitError;
 use rustix::process::{Resource, getrlimit};
 use serde_json::Value;

@@ -45,7 +45,6 @@ pub trait LogLane: fmt::Debug {
     fn submit(&mut self, plan: u64, rest: Result<Vec<DiskOp>, DiskFailure>);
 
     /// See [`overlaps_commits`](crate::storage::Storage::overlaps_commits).
-    #[doc(hidden)]
     fn overlaps_commits(&self) -> bool {
         false
     }
@@ -120,7 +119,6 @@ impl DiskFailure {
     }
 
     /// The failure of a read, which is damage if the device has lost the data.
-    #[doc(hidden)]
     #[must_use]
     pub fn into_read_failure(self) -> Failure {
         match self.source.kind() {
@@ -140,7 +138,6 @@ impl DiskFailure {
     }
 
     /// The failure of a [`DiskOp::Allocate`]. If it has found no space, the member goes on without the file.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_allocation(path: String, source: io::Error) -> DiskFailure {
         let failure = DiskFailure { action: "allocate", path, source };
@@ -152,7 +149,6 @@ impl DiskFailure {
     }
 
     /// Whether data may be lost, so that nothing later in the lane may succeed.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_have_lost_data(&self) -> bool {
         !self.source.get_ref().is_some_and(|cause| cause.is::<NoRoomForFile>())

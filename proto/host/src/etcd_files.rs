@@ -51,7 +51,6 @@ pub trait EtcdFiles: fmt::Debug + Send + Sync {
     fn is_barred(&self) -> bool;
 
     /// Keeps the files, which are about to be removed, under other names. Returns where, if there is such a place.
-    #[doc(hidden)]
     fn back_up(&self) -> Result<Option<String>, DiskFailure> {
         Ok(None)
     }

@@ -83,14 +83,12 @@ impl Failure {
     }
 
     /// Damage with this cause, and the advice to repair the member.
-    #[doc(hidden)]
     #[must_use]
     pub fn repairable(cause: impl Into<String>) -> Failure {
         Failure { advises_repair: true, ..Failure::damage(cause) }
     }
 
     /// The damage that it reports, or else itself.
-    #[doc(hidden)]
     pub fn into_damage(self) -> Result<FileDamage, Failure> {
         if !self.is_damage() {
             return Err(self);

@@ -16,25 +16,20 @@ mod host;
 pub mod http1;
 mod keepalive;
 pub mod logger;
-#[doc(hidden)]
 pub mod net;
 mod peer_urls;
-#[doc(hidden)]
 pub mod quarantine;
-#[doc(hidden)]
 pub mod reader;
 pub mod settings;
 #[cfg(unix)]
 pub mod signals;
 mod stop;
-#[doc(hidden)]
 pub mod storage;
 pub mod text;
 mod time;
 pub mod tls;
 mod yielding;
 
-#[doc(hidden)]
 pub use any_host::{AnyHost, AnyStream};
 pub use date::{format_timestamp, http_date, parse_timestamp, timestamp};
 pub use failure::{Failure, FailureKind, REPAIR_ADVICE, UNAVAILABLE};
@@ -44,6 +39,5 @@ pub use peer_urls::advertised_as_listed;
 pub use peer_urls::check_same_urls;
 pub use stop::Stop;
 pub use time::{AnyTime, Time, TimedOut};
-#[doc(hidden)]
 pub use yielding::LoopBudget;
 pub use yielding::{take_yield_to_sockets, yield_now, yield_to_sockets};

@@ -11,7 +11,9 @@ pub type Pending<T> = oneshot::Receiver<Result<T, DiskFailure>>;
 pub struct StoredCopy {
     /// Later copies have higher numbers.
     pub number: u32,
+    /// The size of its files.
     pub bytes: u64,
+    /// What the member has noted about it.
     pub label: Option<String>,
 }
 

@@ -26,7 +26,6 @@ pub fn is_hidden(char: char) -> bool {
 
 /// Which end of a text has a blank or another character that cannot be seen: `"start"` or `"end"`. Editors and
 /// clipboards add these, and in a password they lock its owner out.
-#[doc(hidden)]
 #[must_use]
 pub fn invisible_end(text: &str) -> Option<&'static str> {
     // Letters, marks and symbols to Unicode, but nothing is drawn for them.

@@ -22,7 +22,6 @@ thread_local! {
 }
 
 /// Tells the waker of such an executor whether its caller is [`yield_to_sockets`].
-#[doc(hidden)]
 #[must_use]
 pub fn take_yield_to_sockets() -> bool {
     IS_YIELDING_TO_SOCKETS.take()
@@ -30,7 +29,6 @@ pub fn take_yield_to_sockets() -> bool {
 
 /// Counts the turns of a loop that may always find work, and yields to the thread's other tasks
 /// after some of them, on runtimes where nothing else interrupts it.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct LoopBudget {
     turns: usize,

@@ -157,7 +157,6 @@ impl<H> Http2Connection<H> {
 
     /// The same with a smaller window for new streams. [`STREAM_WINDOW`] is still tolerated: a client may send
     /// before it has read the settings.
-    #[doc(hidden)]
     pub fn with_stream_window(
         streams_max: Option<u32>,
         stream_window: u32,
@@ -402,13 +401,11 @@ impl<H> Http2Connection<H> {
 
     /// A count of bytes that stands still while the client holds a stream up: the stream's own if its window is
     /// closed, and otherwise that of all streams, with which it takes turns.
-    #[doc(hidden)]
     pub fn progress(&self, key: StreamKey) -> u64 {
         self.streams[key].outbox.progress(&self.output)
     }
 
     /// The memory of the open streams, without their data.
-    #[doc(hidden)]
     pub fn stream_bytes(&self) -> usize {
         // The slab and the map are about half full.
         2 * self.streams.len() * size_of::<Http2Stream>()
@@ -429,7 +426,6 @@ impl<H> Http2Connection<H> {
     }
 
     /// Whether the client has acknowledged the server's settings.
-    #[doc(hidden)]
     pub fn is_acknowledged(&self) -> bool {
         self.is_acknowledged
     }

@@ -72,7 +72,6 @@ pub async fn connect(to: &str) -> io::Result<TcpStream> {
 /// # Errors
 ///
 /// The system's error, or the proxy's refusal.
-#[doc(hidden)]
 pub async fn connect_as_client(to: &str) -> io::Result<TcpStream> {
     match net::proxy_for(to) {
         Some(proxy) => net::tunnel(&proxy, to).await,

@@ -44,7 +44,6 @@ pub fn client_memory(flag: usize, request_bytes: usize) -> Result<usize, String>
 /// # Errors
 ///
 /// The value is too small.
-#[doc(hidden)]
 pub fn budget_within(limit: usize, request_bytes: usize) -> Result<usize, String> {
     let least = least_budget(request_bytes).saturating_mul(SHARE);
     if limit < least {
@@ -55,7 +54,6 @@ pub fn budget_within(limit: usize, request_bytes: usize) -> Result<usize, String
 }
 
 /// The limit of the process and the least that the largest request calls for, if the first is lower.
-#[doc(hidden)]
 pub fn limit_exceeded_by(request_bytes: usize) -> Option<(usize, usize)> {
     let (limit, least) = (process_limit()?, least_budget(request_bytes));
     (least > BYTES_MIN.max(limit / SHARE)).then_some((limit, least.saturating_mul(SHARE)))
@@ -73,13 +71,11 @@ fn too_small(flag: &str, bytes: usize, least: usize, request_bytes: usize) -> St
 
 /// Whether a budget is a share of a limit for the whole process. One that was set directly says nothing about how
 /// large the heap may be.
-#[doc(hidden)]
 pub fn is_share_of_limit(budget: usize) -> bool {
     DECLARED.get() == Some(&budget) || DERIVED.get().is_some_and(|(first, _)| *first == budget)
 }
 
 /// What a budget is now, if [`client_memory`] has derived it from the limit of the process, and that is known.
-#[doc(hidden)]
 pub fn current_budget(first: usize) -> Option<usize> {
     let (_, least) = DERIVED.get().filter(|(derived, _)| *derived == first)?;
     Some(share_of_limit()?.max(*least))

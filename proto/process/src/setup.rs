@@ -10,11 +10,12 @@ mod rotation;
 pub use audit_log::start_audit_log;
 
 use crate::clock::SystemClock;
+use crate::entropy;
 use crate::memory_lock::stay_resident;
-use crate::{InitDaemon, entropy};
 use journal::JournalSink;
 use keel_host::Time;
 use keel_host::{Failure, LogSink, Logger};
+use keel_machine::init_daemon::InitDaemon;
 use keel_machine::ports;
 use keel_server::Config;
 use keel_server::config::{LISTEN_PEER, Listen, LogConfig, LogOutput};

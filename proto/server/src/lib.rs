@@ -29,13 +29,12 @@ use keel_transport::{admission, deadline, rpcs};
 
 pub use api::{MemberInfo, Services};
 pub use member::{
-    Answer, BoxedService, ClientBudget, ClientShare, Config, DeadlineTimer, HeldBytes, HttpServer,
-    InitialState, InputRecorder, Listener, Notes, OpenRecorder, Ready, RecordedNode, RunningServer,
-    ServerParts, ServerRuntime, Shard, ShardResults, Socket, SocketFile, StatePublisher, Traffic,
-    archive, config, early_ports as startup, lifecycle_log, links, peers, read_files, registry,
-    serve_alone, start, write_log,
+    Answer, Config, DeadlineTimer, HttpServer, InputRecorder, Listener, OpenRecorder, Ready,
+    RecordedNode, RunningServer, ServerParts, ServerRuntime, Shard, ShardResults, StatePublisher,
+    Traffic, archive, config, early_ports, lifecycle_log, links, read_files, registry, serve_alone,
+    start, write_log,
 };
 pub use node::{
     DriverCall, Handle, HubCall, HubHandle, HubRunner, PendingRequests, PublishedState,
 };
-pub use telemetry::{Calls, Metrics, Timing};
+pub use telemetry::{Metrics, Timing};

@@ -69,14 +69,12 @@ impl ArchiveStore {
     }
 
     /// The same archive, whose new objects a server may compress or not.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_compression(self, allows_compression: bool) -> ArchiveStore {
         ArchiveStore { allows_compression, ..self }
     }
 
     /// Whether a server may compress new objects.
-    #[doc(hidden)]
     #[must_use]
     pub fn allows_compression(&self) -> bool {
         self.allows_compression

@@ -87,7 +87,7 @@ impl DataDir {
     /// # Errors
     ///
     /// The same as [`DataDir::lock`].
-    pub fn with_logs(mut self, path: &Path) -> Result<DataDir, Failure> {
+    pub(crate) fn with_logs(mut self, path: &Path) -> Result<DataDir, Failure> {
         self.locks.push(lock("--wal-dir", path)?);
         self.log_dir = Some(path.to_path_buf());
         Ok(self)
@@ -95,14 +95,12 @@ impl DataDir {
 
     /// For `--unsafe-no-fsync`: the contents of the log and the state are left to the page cache. As in etcd,
     /// directories are still synced.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_file_syncs(self) -> DataDir {
         DataDir { syncs_files: false, ..self }
     }
 
     /// Whether the contents of files are made durable.
-    #[doc(hidden)]
     #[must_use]
     pub fn syncs_files(&self) -> bool {
         self.syncs_files

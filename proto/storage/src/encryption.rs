@@ -16,7 +16,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use thiserror::Error;
 
 /// The first bytes of all that is encrypted.
-pub const ENCRYPTED_MAGIC: &[u8] = b"age-encryption.org/";
+pub(crate) const ENCRYPTED_MAGIC: &[u8] = b"age-encryption.org/";
 const PUBLIC_PREFIX: &str = "age1";
 const SECRET_PREFIX: &str = "AGE-SECRET-KEY-";
 /// Size limit of a file with keys, in bytes.
@@ -94,7 +94,6 @@ impl Recipients {
     /// # Errors
     ///
     /// What is wrong with the keys in the list itself.
-    #[doc(hidden)]
     pub fn check(list: &str) -> Result<(), Failure> {
         let mut has_files = false;
         let listed = Recipients::with_files(list, |_| {
@@ -139,7 +138,7 @@ impl Recipients {
     /// # Errors
     ///
     /// The library's error.
-    pub fn encrypt(&self, plain: &[u8]) -> Result<Bytes, Failure> {
+    pub(crate) fn encrypt(&self, plain: &[u8]) -> Result<Bytes, Failure> {
         // With room for the header and the tags, so that a large object is not copied.
         let output = Vec::with_capacity(plain.len() + plain.len() / 1024 + 2048 * self.0.len());
         let mut writer = self.encryptor()?.wrap_output(output).map_err(cannot_encrypt)?;
@@ -277,14 +276,12 @@ impl Identities {
     }
 
     /// The same keys, for a program that takes their files by this flag.
-    #[doc(hidden)]
     #[must_use]
     pub fn named_by(self, flag: &'static str) -> Identities {
         Identities { flag: Some(flag), ..self }
     }
 
     /// An error of these keys as the rest of a sentence, with the flag of this program.
-    #[doc(hidden)]
     #[must_use]
     pub fn explain(&self, why: Undecryptable) -> String {
         why.text(self.flag.unwrap_or(IDENTITY_FLAG))

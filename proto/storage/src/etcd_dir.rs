@@ -47,7 +47,6 @@ impl EtcdDir {
     }
 
     /// Whether the database has the mark of a restore, so that no etcd has run on it.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_restored(&self) -> bool {
         map_etcd_file(&self.database_path(), ETCD_LOCK_TIMEOUT).is_ok_and(|bytes| has_mark(&bytes))
@@ -147,7 +146,6 @@ impl EtcdDir {
     /// # Errors
     ///
     /// Names the file that cannot be read.
-    #[doc(hidden)]
     pub fn copy(&self) -> Result<EtcdCopy, Failure> {
         let mut listed = Vec::new();
         for home in self.homes() {

@@ -18,7 +18,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Waits until no etcd uses a locked data directory, and checks that its files may be taken.
-#[doc(hidden)]
 pub fn claim_etcd_files(
     dir: &Path,
     logs: Option<&Path>,

@@ -13,7 +13,6 @@
 
 mod archive_store;
 mod background_sync;
-#[doc(hidden)]
 pub mod compression;
 mod data_dir;
 pub mod encryption;
@@ -38,11 +37,9 @@ cfg_select! {
     unix => {
         pub mod disk;
         mod import;
-        #[doc(hidden)]
         pub mod tuning;
 
         pub use data_dir::LockWait;
-        #[doc(hidden)]
         pub use import::claim_etcd_files;
     }
     _ => {}

@@ -251,7 +251,6 @@ impl StoppedDataDir {
     }
 
     /// The files that a [salvage](StoppedDataDir::salvage) reads.
-    #[doc(hidden)]
     pub fn readable_files(
         &self,
         mut passed_over: impl FnMut(String),

@@ -21,8 +21,8 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 /// The calls that a seccomp filter may forbid although it lets etcd run.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "each has the name of its system call")]
 pub enum TuningCall {
     Mincore,
     SetPriority,
@@ -52,7 +52,6 @@ impl TuningCall {
 }
 
 /// Finds the fatal calls now, and not at the first use: a child costs least while the process is small.
-#[doc(hidden)]
 pub fn try_calls() {
     LazyLock::force(&FATAL_CALLS);
 }

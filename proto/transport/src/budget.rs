@@ -31,7 +31,6 @@ impl HeldBytes {
     }
 
     /// Changes the number of bytes, whether there is room or not.
-    #[doc(hidden)]
     pub fn set(&mut self, bytes: usize) {
         match &mut self.grant {
             Some(grant) => grant.set(bytes),
@@ -99,7 +98,6 @@ impl ClientShare {
     /// # Errors
     ///
     /// Watches are at their cap.
-    #[doc(hidden)]
     pub fn admit_watch(&self, bytes: usize) -> Result<HeldBytes, Status> {
         Ok(HeldBytes { charge: self.account.admit_watch(bytes)?, grant: None })
     }
@@ -109,13 +107,11 @@ impl ClientShare {
     /// # Errors
     ///
     /// The connection may begin no further call.
-    #[doc(hidden)]
     pub fn admit_call(&self, bytes: usize) -> Result<HeldBytes, Status> {
         Ok(HeldBytes { charge: self.account.admit_call(bytes)?, grant: None })
     }
 
     /// Counts buffers that established watches fill as lasting state, whether there is room or not.
-    #[doc(hidden)]
     #[must_use]
     pub fn hold_for_watches(&self, bytes: usize) -> HeldBytes {
         HeldBytes { charge: self.account.charge_watches(bytes), grant: None }
@@ -132,24 +128,6 @@ impl ClientShare {
         let stage = if self.is_second { Stage::Relay } else { Stage::Response };
         let grant = Some(self.account.reserve(stage, bytes).await);
         Ok(HeldBytes { charge: Charge::default(), grant })
-    }
-
-    /// The same for bytes that will seldom all be needed.
-    ///
-    /// # Errors
-    ///
-    /// As [`reserve`](ClientShare::reserve).
-    pub async fn reserve_at_most(&self, bytes: usize) -> Result<HeldBytes, Status> {
-        self.reserve(bytes).await
-    }
-
-    /// Refuses a connection that may begin no further call.
-    ///
-    /// # Errors
-    ///
-    /// "Too many requests", with the limit.
-    pub fn check_limit(&self) -> Result<(), Status> {
-        Ok(self.account.admit_call(0).map(drop)?)
     }
 
     /// Whether the connection should be given nothing more to read until it has read some.

@@ -24,7 +24,7 @@ const DIGITS: usize = 8;
 
 /// Handles a request within the timeout in its headers. A JSON call only gets the clock with it:
 /// the timeout is applied where it becomes a gRPC call, so that the client gets the error as JSON.
-pub async fn respond_within_timeout<T: Time, B, A, F>(
+pub(crate) async fn respond_within_timeout<T: Time, B, A, F>(
     time: T,
     mut request: Request<B>,
     answer: A,

@@ -13,7 +13,7 @@ thread_local! {
 }
 
 /// Gives room to a buffer that has none.
-pub fn lend(buffer: &mut Vec<u8>) {
+pub(crate) fn lend(buffer: &mut Vec<u8>) {
     if buffer.capacity() == 0 {
         *buffer = SPARES.with_borrow_mut(Vec::pop).unwrap_or_default();
     }

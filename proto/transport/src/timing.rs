@@ -94,7 +94,6 @@ impl Timing {
     }
 
     /// A clock that stands still, for tests.
-    #[doc(hidden)]
     pub fn still() -> Timing {
         let slow = SlowThresholds { unary: Duration::MAX, apply: Duration::MAX };
         Timing::new(|| Instant(0), slow).0
@@ -109,13 +108,11 @@ impl Timing {
 
     /// The time since `begun`.
     #[inline]
-    #[doc(hidden)]
     pub fn since(&self, begun: Instant) -> Duration {
         self.now().since(begun)
     }
 
     /// Reports a unary call if it was slow.
-    #[doc(hidden)]
     pub fn request(
         &self,
         method: &str,
@@ -133,7 +130,6 @@ impl Timing {
 
     /// Reports a read if it was slow, and returns whether it was. `describe` returns the request,
     /// the response and the error as text.
-    #[doc(hidden)]
     pub fn read(
         &self,
         prefix: &'static str,

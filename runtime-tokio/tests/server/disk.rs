@@ -1,11 +1,11 @@
 //! A real disk whose plans take a millisecond each, and whose log can fail.
 
 use bytes::Bytes;
+use keel_core::Plan;
 use keel_core::membership::startup::Transition;
 use keel_core::storage::disk::{File, Lane};
 use keel_core::storage::disk_budget::FreeSpace;
 use keel_core::store::mvcc::ReadAhead;
-use keel_core::{Checkpoint, Plan};
 use keel_host::disk::{Completion, DiskFailure};
 use keel_host::etcd_files::EtcdFiles;
 use keel_host::quarantine::Quarantine;

@@ -206,7 +206,6 @@ impl EtcdCopy {
     }
 
     /// Whether the files are as a restore has left them: the database has its mark, and no entry follows.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_restored(&self) -> bool {
         let is_marked = |it: &&EtcdDatabase| it.transaction == RESTORED_TRANSACTION;

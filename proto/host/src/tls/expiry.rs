@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Files, each with the time since 1970 at which it expires.
-#[doc(hidden)]
 pub type Expiries = Vec<(PathBuf, Duration)>;
 
 /// A source with its contents, if there is one.

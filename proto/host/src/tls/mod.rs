@@ -33,7 +33,6 @@ mod sections;
 mod stream;
 mod suites;
 mod system;
-#[doc(hidden)]
 #[cfg(unix)]
 pub mod token_keys;
 mod verifiers;
@@ -46,14 +45,11 @@ pub use connect::Connector;
 pub use connect::HTTP2;
 pub use errors::go_error_text;
 pub use errors::handshake_error_text;
-#[doc(hidden)]
 pub use errors::is_alert;
-#[doc(hidden)]
 pub use expiry::Expiries;
 pub use files::{CertificateSource, CertifiedPair};
 pub use stream::Stream;
 pub use suites::Suites;
-#[doc(hidden)]
 pub use x509::KeyKind;
 
 cfg_select! {
@@ -65,7 +61,6 @@ cfg_select! {
         mod server;
 
         pub use hello::offers_http1;
-        #[doc(hidden)]
         pub use inspect::public_key;
         pub use inspect::{authorities, common_name, key_advice};
         pub use self_signed::SelfSigned;
@@ -105,7 +100,6 @@ pub trait ServerCredentials: Debug + Send + Sync {
     fn log_to(&self, _logger: &Logger) {}
 
     /// When the certificates for the next handshake expire.
-    #[doc(hidden)]
     fn expiries(&self) -> Expiries {
         Expiries::new()
     }
@@ -139,7 +133,6 @@ pub trait ClientCredentials: Debug + Send + Sync {
     fn log_to(&self, _logger: &Logger) {}
 
     /// When the certificates for the next handshake expire.
-    #[doc(hidden)]
     fn expiries(&self) -> Expiries {
         Expiries::new()
     }
@@ -162,7 +155,6 @@ pub struct Credentials {
 
 impl Credentials {
     /// When their files expire, each file once.
-    #[doc(hidden)]
     #[must_use]
     pub fn expiries(&self) -> Expiries {
         let servers = [&self.clients, &self.metrics, &self.peers].into_iter().flatten();

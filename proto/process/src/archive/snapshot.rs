@@ -17,11 +17,11 @@ const GIVEN_UP: &str = "the archive gives up a checkpoint because writes need it
     later: check the archive's store, or enlarge the disk";
 
 /// A snapshot that may be gone after any wait. The default holds none.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct HeldSnapshot(Arc<Mutex<Option<Export>>>);
 
 impl HeldSnapshot {
+    /// Holds a snapshot until writes need its disk space.
     pub fn new(file: Export, parts: &ArchiveParts) -> HeldSnapshot {
         let (held, clock) = (Arc::new(Mutex::new(Some(file))), SystemClock::new());
         let (watched, turn, logger) =

@@ -275,8 +275,10 @@ fn limits(options: &Options) -> Result<Limits, SettingError> {
 
 fn memory_budget(options: &Options) -> Result<usize, SettingError> {
     match (options.memory_limit_bytes, options.client_memory_bytes) {
-        (0, quarter) => crate::client_memory(quarter, options.max_request_bytes),
-        (limit, 0) => crate::budget_within(limit, options.max_request_bytes),
+        (0, quarter) => {
+            keel_machine::memory_limit::client_memory(quarter, options.max_request_bytes)
+        }
+        (limit, 0) => keel_machine::memory_limit::budget_within(limit, options.max_request_bytes),
         _ => Err("--memory-limit-bytes replaces --client-memory-bytes: set only one".into()),
     }
     .map_err(SettingError::new)

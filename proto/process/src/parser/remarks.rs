@@ -69,7 +69,9 @@ fn harmful(options: &Options) -> Vec<StartupLine> {
         let text = "--max-request-bytes is 0; all writes will be refused";
         lines.push(StartupLine { warns: true, text, fields });
     }
-    if let Some((limit, needed)) = crate::limit_exceeded_by(options.max_request_bytes) {
+    if let Some((limit, needed)) =
+        keel_machine::memory_limit::limit_exceeded_by(options.max_request_bytes)
+    {
         let fields = vec![("memory-limit-bytes", limit.into()), ("needed-bytes", needed.into())];
         let text = "--max-request-bytes lifts the memory budget above the limit of this process: lower it, or raise the limit";
         lines.push(StartupLine { warns: true, text, fields });

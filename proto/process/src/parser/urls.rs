@@ -1,8 +1,8 @@
 //! The parsers of flags that list URLs and hosts.
 
 use super::flags::FlagText;
-use crate::listen_address;
 use keel_host::settings::SettingError;
+use keel_machine::listen_address::listen_address;
 use keel_server::config::Listen;
 use keel_wire::messages::urls::{list, normalize_url, split_host_port};
 

@@ -8,16 +8,13 @@ use super::redirect::CallHead;
 use super::size_limits::SizeLimit;
 use crate::admission::Account;
 use crate::rpcs::{self, RPCS};
-use keel_core::command::{
-    Command, DeleteReply, Kind, Op, OpReply, PutReply, Range, RangeReply, SortOrder, SortTarget,
-    Txn, TxnReply, put_cost,
-};
+use keel_core::command::{Command, Kind, Op, Range, SortOrder, SortTarget, Txn, put_cost};
 use keel_core::store::mvcc::KvView;
 use keel_core::{LeaseId, Order, Proposal, Refusal, Reply, Ticket, View};
 use keel_host::Time;
 use keel_wire::messages::convert::{propose, propose_again, request, response};
 use keel_wire::messages::refusal::{self, BadRequest};
-use keel_wire::messages::wire::{Stored, etcdserverpb as pb};
+use keel_wire::messages::wire::etcdserverpb as pb;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status};

@@ -28,7 +28,6 @@ mod pieces;
 mod range_stream;
 mod redirect;
 mod resume;
-#[doc(hidden)]
 pub mod shadow;
 mod size_limits;
 mod slow_requests;
@@ -253,7 +252,7 @@ impl Services {
 
     /// Checks whether the member knows a leader: to be called every election timeout. Streams of
     /// clients that require a leader end after too long without one.
-    pub fn look_for_leader(&self) {
+    pub(crate) fn look_for_leader(&self) {
         let context = &self.context;
         context.open_streams.record_leader_check(context.check_leader());
     }
@@ -269,12 +268,12 @@ impl Services {
     }
 
     /// Ends all clients' streams because the member stops, so that they continue at another one.
-    pub fn end_streams(&self) {
+    pub(crate) fn end_streams(&self) {
         self.context.open_streams.stop();
     }
 
     /// Waits until calls have deleted the keys that they wrote, even if their clients have gone.
-    pub async fn wait_for_cleanups(&self) {
+    pub(crate) async fn wait_for_cleanups(&self) {
         self.context.cleanups.wait_for_calls().await;
     }
 
@@ -297,7 +296,10 @@ impl Services {
     }
 
     /// Answers a request at a listener for pages only, without any access check.
-    pub async fn answer_without_access_check<B>(&self, request: Request<B>) -> Response<Body> {
+    pub(crate) async fn answer_without_access_check<B>(
+        &self,
+        request: Request<B>,
+    ) -> Response<Body> {
         self.context.page_without_access_check(&request).await
     }
 

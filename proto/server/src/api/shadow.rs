@@ -32,8 +32,13 @@ pub enum ShadowEvent {
     SnapshotOffered(oneshot::Sender<oneshot::Receiver<()>>),
     /// A snapshot has data of the v2 API at this path, or none.
     V2Data(Option<String>),
-    /// A snapshot at this revision has taken the place of so many entries.
-    Skipped { entries: u64, revision: i64 },
+    /// A snapshot has taken the place of entries.
+    Skipped {
+        /// How many.
+        entries: u64,
+        /// The snapshot's revision.
+        revision: i64,
+    },
     /// It has paused, because the leader contradicts a committed entry.
     Contradicted,
     /// It has paused at an entry that it cannot apply, for this reason.
@@ -84,6 +89,7 @@ impl Shadow {
         self.0.voters_version.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// Begins a pause.
     pub fn pause(&self) {
         self.0.is_paused.store(true, SeqCst);
     }

@@ -77,7 +77,6 @@ impl Keys {
     /// # Errors
     ///
     /// The method is unknown, or has no key that it can use.
-    #[doc(hidden)]
     pub fn check_options(method: &str, has_public: bool, has_private: bool) -> Result<(), String> {
         TokenSigner::check_options(method, has_public, has_private)
     }

@@ -52,14 +52,12 @@ pub struct ArchiveParts {
 
 impl ArchiveParts {
     /// What the archive must say about the cluster as it is now.
-    #[doc(hidden)]
     #[must_use]
     pub fn labels(&self) -> BTreeSet<ArchiveLabel> {
         self.turn.0.owner.labels(&self.handle.latest().cluster)
     }
 
     /// Whether the member's volume may be a copy of another deployment's.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_be_clone(&self, stored: &BTreeSet<ArchiveLabel>) -> bool {
         self.turn.0.owner.may_be_clone(&self.handle.latest().cluster, stored)
@@ -110,7 +108,6 @@ impl ArchiveTurn {
     }
 
     /// Whether the archive must hold no snapshot, because writes need the room of its files.
-    #[doc(hidden)]
     #[must_use]
     pub fn must_give_way(&self) -> bool {
         self.0.must_give_way.load(Ordering::Relaxed)

@@ -40,14 +40,12 @@ pub trait ServerRuntime: Host {
     }
 
     /// What a budget of memory has become, if it was derived from the limit of the process.
-    #[doc(hidden)]
     fn memory_budget(&self, _first: usize) -> Option<usize> {
         None
     }
 
     /// Runs the reviews of a server with this budget, which has the process to itself. Without them its caps rest
     /// on estimates.
-    #[doc(hidden)]
     fn supervise(&self, _supervisor: Supervisor, _budget: usize, _logger: &Logger) {}
 
     /// The runtime for a shard that serves clients, on whose thread this is called.
@@ -68,7 +66,7 @@ pub trait ServerRuntime: Host {
 }
 
 /// An accepted connection that is not yet served.
-pub type Socket<R> = <<R as ServerRuntime>::Listener as Listener>::Socket;
+pub(super) type Socket<R> = <<R as ServerRuntime>::Listener as Listener>::Socket;
 
 /// A timer whose deadline can be changed.
 pub trait DeadlineTimer {

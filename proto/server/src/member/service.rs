@@ -14,11 +14,11 @@ pub(super) type BoxedResponse = Pin<Box<dyn Future<Output = Response<Body>>>>;
 /// Answers requests at listeners with few clients. Each type of service is compiled together with a
 /// whole HTTP server, so these listeners share this type.
 #[derive(Clone)]
-pub struct BoxedService(Rc<dyn Fn(Request<RequestBody>, Arc<ClientInfo>) -> BoxedResponse>);
+pub(super) struct BoxedService(Rc<dyn Fn(Request<RequestBody>, Arc<ClientInfo>) -> BoxedResponse>);
 
 impl BoxedService {
     /// A service that calls a function.
-    pub fn new<F>(answer: impl Fn(Request<RequestBody>) -> F + 'static) -> BoxedService
+    pub(super) fn new<F>(answer: impl Fn(Request<RequestBody>) -> F + 'static) -> BoxedService
     where
         F: Future<Output = Response<Body>> + 'static,
     {
@@ -36,7 +36,7 @@ impl BoxedService {
     }
 
     /// The function that an [`HttpServer`](crate::HttpServer) needs.
-    pub fn into_handler(
+    pub(crate) fn into_handler(
         self,
     ) -> impl Fn(Request<RequestBody>, Arc<ClientInfo>) -> BoxedResponse + Clone + 'static {
         move |request, client| (self.0)(request, client)

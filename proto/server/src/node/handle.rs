@@ -122,12 +122,12 @@ impl PublishedState {
 
     /// Updates the auth tokens. Called by the driver only, before it publishes the state that
     /// includes the change.
-    pub fn apply_token_change(&self, now: Instant, news: Token) {
+    pub(crate) fn apply_token_change(&self, now: Instant, news: Token) {
         self.tokens.lock().unwrap_or_else(PoisonError::into_inner).hear(now, news);
     }
 
     /// Notes that the member list shows this member. Called by the driver only.
-    pub fn set_listed(&self) {
+    pub(crate) fn set_listed(&self) {
         self.listed.store(true, Ordering::Relaxed);
     }
 
@@ -148,7 +148,7 @@ impl PublishedState {
     }
 
     /// Publishes the node's status where the state itself has not changed.
-    pub fn publish_status(&self, status: Status) {
+    pub(crate) fn publish_status(&self, status: Status) {
         self.latest.publish_status(status);
     }
 }
@@ -307,7 +307,7 @@ impl Handle {
 
     /// Whether auth is enabled.
     #[must_use]
-    pub fn is_auth_enabled(&self) -> bool {
+    pub(crate) fn is_auth_enabled(&self) -> bool {
         self.shared.auth_enabled.load(Ordering::Relaxed)
     }
 
@@ -336,17 +336,6 @@ impl Handle {
         let ticket = proposal.ticket;
         let call = |answer| DriverCall::Write(ClientWrite { proposal, account, answer });
         self.submit(&self.inbox, ticket, call)?.await
-    }
-
-    /// Proposes a command and does not wait; it is lost if the inbox is full.
-    pub fn propose_detached(&self, proposal: Proposal) {
-        let (answer, _nobody) = oneshot::channel();
-        let ticket = proposal.ticket;
-        let _ = self.inbox.try_send(DriverCall::Request {
-            ticket,
-            input: Input::Propose { proposal },
-            answer,
-        });
     }
 
     /// Fails all pending requests because the member stops.

@@ -219,7 +219,8 @@ impl HubStream {
     }
 
     /// The next response, if there is one. Its bytes are soon returned to the window.
-    pub fn poll_delivery(&mut self, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
+    #[cfg(test)]
+    fn poll_delivery(&mut self, cx: &mut Context<'_>) -> Poll<Option<Delivery>> {
         self.poll_outgoing(cx).map(|outgoing| match outgoing? {
             Outgoing::Whole(delivery) => Some(delivery),
             Outgoing::Stored(_) => unreachable!("only a connection's stream gets stored events"),
@@ -308,7 +309,7 @@ impl HubRunner {
 
     /// The same runner, with metrics of its streams and watches.
     #[must_use]
-    pub fn with_metrics(self, metrics: &Metrics) -> HubRunner {
+    pub(crate) fn with_metrics(self, metrics: &Metrics) -> HubRunner {
         HubRunner { counts: Some(metrics.hub()), ..self }
     }
 

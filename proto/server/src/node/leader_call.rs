@@ -64,7 +64,7 @@ impl LeaderClient {
     /// # Errors
     ///
     /// There was no response in time, or the member stops.
-    pub async fn request_page(
+    pub(crate) async fn request_page(
         &self,
         path: impl Into<String>,
         body: Vec<u8>,

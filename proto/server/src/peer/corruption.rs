@@ -38,7 +38,7 @@ impl RevisionCompacted {
 
 /// The body of a request for the hash at a revision.
 #[must_use]
-pub fn hash_request_body(revision: i64) -> Bytes {
+pub(crate) fn hash_request_body(revision: i64) -> Bytes {
     format!("{{\"revision\":{revision}}}").into()
 }
 
@@ -99,7 +99,7 @@ impl CorruptionChecker {
 
     /// The members to compare with, if this one leads; only the leader compares.
     #[must_use]
-    pub fn peers_to_check(&self) -> Option<Vec<NodeId>> {
+    pub(crate) fn peers_to_check(&self) -> Option<Vec<NodeId>> {
         let (view, me) = (self.0.handle.latest(), self.0.handle.status());
         let others = view.cluster.members.keys().copied().filter(|id| *id != me.id);
         (me.leader == me.id).then(|| others.collect())
@@ -120,7 +120,7 @@ impl CorruptionChecker {
     /// # Errors
     ///
     /// Something prevents a certain result.
-    pub async fn find_corrupt_member(
+    pub(crate) async fn find_corrupt_member(
         &self,
         before: Hash,
         answers: &[(NodeId, HashResponse)],
@@ -153,7 +153,7 @@ impl CorruptionChecker {
     /// # Errors
     ///
     /// No quorum accepts it.
-    pub async fn raise_alarm(&self, wrong: NodeId) -> Result<(), Status> {
+    pub(crate) async fn raise_alarm(&self, wrong: NodeId) -> Result<(), Status> {
         let alarm = pb::AlarmRequest {
             action: pb::alarm_request::AlarmAction::Activate.into(),
             member_id: wrong.0,
@@ -215,7 +215,7 @@ pub enum CompactionCheck {
 
 /// Compares a leader's hash of a compaction with those of the other members.
 #[must_use]
-pub fn compare_compaction(
+pub(crate) fn compare_compaction(
     me: NodeId,
     mine: Hash,
     others: &[NodeId],

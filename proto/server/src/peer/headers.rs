@@ -61,7 +61,7 @@ impl PeerIdentity {
 
     /// The headers of a response to a peer. Unlike etcd's, they say which member answers.
     #[must_use]
-    pub fn response_headers(&self) -> HeaderMap {
+    pub(crate) fn response_headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::new();
         for (name, id) in [(CLUSTER, self.cluster), (FROM, self.member.0)] {
             headers.insert(name, HeaderValue::try_from(format!("{id:x}")).expect("it has digits"));
@@ -111,7 +111,7 @@ pub(crate) fn proves_removal<B>(response: &Response<B>, cluster_id: u64) -> bool
 
 /// The sender's member id.
 #[must_use]
-pub fn sender_id(headers: &HeaderMap) -> Option<NodeId> {
+pub(crate) fn sender_id(headers: &HeaderMap) -> Option<NodeId> {
     text(headers, FROM).and_then(id).map(NodeId)
 }
 
@@ -131,13 +131,13 @@ pub fn peer_urls(headers: &HeaderMap) -> Vec<String> {
 
 /// The member that a stream's reader wants to reach.
 #[must_use]
-pub fn receiver_id(headers: &HeaderMap) -> Option<NodeId> {
+pub(crate) fn receiver_id(headers: &HeaderMap) -> Option<NodeId> {
     text(headers, TO).and_then(id).map(NodeId)
 }
 
 /// Whether the sender may be sent proposals that name a term.
 #[must_use]
-pub fn checks_term(headers: &HeaderMap) -> bool {
+pub(crate) fn checks_term(headers: &HeaderMap) -> bool {
     headers.contains_key(CHECKS_TERM)
 }
 

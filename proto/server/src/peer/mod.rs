@@ -19,7 +19,6 @@ pub mod snapshot;
 pub mod stream;
 
 pub use input::{DatabasePart, PeerInput};
-#[doc(hidden)]
 pub use progress::ProgressMeter;
 pub use server::PeerServer;
 pub use stream::{Channel, StreamMessage, StreamReader};

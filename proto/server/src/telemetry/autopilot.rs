@@ -23,7 +23,6 @@ impl AutopilotStatus {
     }
 
     /// The page with all its fields.
-    #[doc(hidden)]
     #[must_use]
     pub fn details(&self) -> DetailedPage {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()

@@ -444,7 +444,7 @@ impl Metrics {
     }
 
     /// Counts a read or a change that took too long.
-    pub fn slow_apply(&self) {
+    pub(crate) fn slow_apply(&self) {
         self.1.durations.slow_apply();
     }
 
@@ -456,7 +456,7 @@ impl Metrics {
     }
 
     /// Counts a proposal that failed or was not applied in time.
-    pub fn proposal_failed(&self) {
+    pub(crate) fn proposal_failed(&self) {
         self.0.failed.inc();
     }
 
@@ -512,7 +512,7 @@ impl Metrics {
     }
 
     /// Records the duration of a write to the state files.
-    pub fn backend_commit(&self, seconds: f64) {
+    pub(crate) fn backend_commit(&self, seconds: f64) {
         self.0.backend_commit.observe(seconds);
         self.0.backend_write.observe(seconds);
     }
@@ -523,7 +523,7 @@ impl Metrics {
     }
 
     /// Counts an expired lease.
-    pub fn lease_expired(&self) {
+    pub(crate) fn lease_expired(&self) {
         self.0.lease_expired.inc();
     }
 

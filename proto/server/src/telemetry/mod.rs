@@ -10,5 +10,5 @@ pub mod spans;
 pub mod timing;
 pub mod top;
 
-pub use metrics::{Calls, Metrics};
+pub use metrics::Metrics;
 pub use timing::Timing;

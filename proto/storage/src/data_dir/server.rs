@@ -90,7 +90,6 @@ impl DataDir {
     }
 
     /// If the server stores nothing, the directory will look to start scripts as after a failed first start of etcd.
-    #[doc(hidden)]
     pub fn trace_failed_start(&mut self) {
         let (dir, logs) = (self.path.clone(), self.log_dir.clone());
         self.server.failed_start = Some(FailedStartTrace { dir, logs });

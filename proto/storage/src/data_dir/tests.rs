@@ -11,7 +11,6 @@ use keel_core::storage::disk::{DiskOp, File, Lane};
 use keel_core::storage::planner::FileOptions;
 use keel_core::{HardState, Index, NodeId, Term, Write};
 use keel_host::disk::CommitMethod;
-use keel_host::storage;
 use keel_host::storage::Storage;
 use keel_runtime_testing::disk_suite::{lock, must};
 use std::fs;

@@ -30,7 +30,6 @@ impl NewDataDir {
     /// # Errors
     ///
     /// An earlier write has failed.
-    #[doc(hidden)]
     pub fn shortfall(
         &mut self,
         files: &RestoredFiles,
@@ -52,7 +51,6 @@ impl NewDataDir {
     /// # Errors
     ///
     /// Names what cannot be written.
-    #[doc(hidden)]
     pub fn finish_for_both_servers(
         mut self,
         RestoredFiles { mut database, others }: RestoredFiles,

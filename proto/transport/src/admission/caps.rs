@@ -176,7 +176,6 @@ impl Account {
 
     /// The same for a call that holds few watches. The largest holder may be a proxy that carries it beside another
     /// client's leak, so it gets the first quarter of the reserve in any case. That costs nobody a connection.
-    #[doc(hidden)]
     pub fn admit_modest_watch(&self, bytes: usize) -> Result<Charge, Overloaded> {
         let has_room =
             |member: &MemberShares| member.room_bytes() >= bytes + member.reserve_bytes() / 4 * 3;
@@ -201,7 +200,7 @@ impl Account {
 
     /// Counts the connection itself. Beyond the cap it is [refused](Account::check_admitted), but may stay for a
     /// health check, or to learn why. `None` if there is no room even for that.
-    pub fn admit_connection(&self) -> Option<Charge> {
+    pub(crate) fn admit_connection(&self) -> Option<Charge> {
         self.admit(Pool::Connections, CONNECTION_BYTES).or_else(|| {
             self.0
                 .as_ref()?
@@ -212,7 +211,7 @@ impl Account {
     }
 
     /// Counts the buffers of a further layer of the connection, TLS or HTTP/1.
-    pub fn charge_layer(&self) -> Charge {
+    pub(crate) fn charge_layer(&self) -> Charge {
         self.charge_to(Pool::Connections, LAYER_BYTES)
     }
 
@@ -227,7 +226,7 @@ impl Account {
     }
 
     /// Fails if one response needs more than the whole budget.
-    pub fn check_size(&self, bytes: usize) -> Result<(), Overloaded> {
+    pub(crate) fn check_size(&self, bytes: usize) -> Result<(), Overloaded> {
         match self.budget() {
             Some(budget) if bytes > budget => Err(self.refuse("the response is too large")),
             _ => Ok(()),

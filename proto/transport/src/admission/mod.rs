@@ -170,7 +170,6 @@ impl Admission {
     }
 
     /// Keeps a reader that has a view of its own, until writes need the disk space of that.
-    #[doc(hidden)]
     pub fn keep_reader<T: Send + 'static>(&self, reader: T) -> KeptReader<T> {
         match &self.member {
             Some(member) => member.views.keep_reader(reader),
@@ -179,7 +178,6 @@ impl Admission {
     }
 
     /// Ends all unfinished responses that read from a view. Returns the number of those views.
-    #[doc(hidden)]
     pub fn release_views(&self) -> usize {
         self.member.as_ref().map_or(0, |member| member.views.release_all())
     }
@@ -221,7 +219,6 @@ impl Account {
     }
 
     /// The same for a reader that has a view of its own.
-    #[doc(hidden)]
     pub fn keep_reader<T: Send + 'static>(&self, reader: T) -> KeptReader<T> {
         match &self.0 {
             Some(account) => account.member.views.keep_reader(reader),

@@ -19,11 +19,9 @@ use tonic::Status;
 const STEPS_PER_TURN: usize = 4;
 
 /// The size of a piece of a large response. A shorter one counts as much, since it may have passed over many keys.
-#[doc(hidden)]
 pub const PIECE_BYTES: usize = 32 * 1024;
 
 /// What a large response is made of. Each kind has a budget, so that watches keep pace beside any number of lists.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub enum OutputKind {
     Stored,
@@ -110,7 +108,6 @@ impl Account {
     }
 
     /// Waits until the shard may encode another piece of a large response, and counts it.
-    #[doc(hidden)]
     pub async fn take_output_piece(&self, kind: OutputKind) {
         let Some(turns) = self.turns() else { return };
         let budget = &turns.output[kind as usize];
@@ -120,7 +117,6 @@ impl Account {
     }
 
     /// Counts the bytes by which that piece has turned out longer than [`PIECE_BYTES`].
-    #[doc(hidden)]
     pub fn count_output_piece(&self, kind: OutputKind, len: usize) {
         if let Some(turns) = self.turns() {
             turns.output[kind as usize].spent.fetch_add(len.saturating_sub(PIECE_BYTES), Relaxed);

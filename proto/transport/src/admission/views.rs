@@ -35,7 +35,6 @@ impl<T: Send> Releasable for Mutex<Option<T>> {
 }
 
 /// Something that reads from a view of its own, until writes need the room.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct KeptReader<T>(Arc<Mutex<Option<T>>>);
 

@@ -155,13 +155,11 @@ impl Calls {
         }
     }
 
-    #[doc(hidden)]
     pub fn is_extensive(&self) -> bool {
         self.families.handling.get().is_some()
     }
 
     /// Records how long calls take, from now on.
-    #[doc(hidden)]
     pub fn extensive(&self, registry: &Registry) {
         let options = HistogramOpts::new(
             "grpc_server_handling_seconds",
@@ -181,7 +179,6 @@ impl Calls {
     }
 
     /// The counter of messages that clients send with a method. The method is in the table.
-    #[doc(hidden)]
     pub fn received(&self, service: &str, method: &str) -> IntCounter {
         let at = rpcs::find(service, method).expect("a method that is served is in the table");
         self.methods[at].get_or_init(|| self.families.of(&RPCS[at])).received.clone()
@@ -194,7 +191,6 @@ impl Calls {
 
     /// Counts the start of a call of the method at this position in the table.
     #[inline]
-    #[doc(hidden)]
     pub fn begin_at(&self, rpc: Option<usize>, timing: &Timing) -> Call {
         let method =
             rpc.map(|at| Arc::clone(self.methods[at].get_or_init(|| self.families.of(&RPCS[at]))));
@@ -245,7 +241,6 @@ impl Call {
     /// The same call, whose end is also recorded in a span.
     #[must_use]
     #[inline]
-    #[doc(hidden)]
     pub fn with_span(self, span: Option<Arc<dyn CallObserver>>) -> Call {
         Call { span, ..self }
     }
@@ -253,7 +248,6 @@ impl Call {
     /// The same call, whose end is also written to the audit log.
     #[must_use]
     #[inline]
-    #[doc(hidden)]
     pub fn with_record(self, record: Option<Arc<dyn CallObserver>>) -> Call {
         Call { record: ObserverGuard(record), ..self }
     }
@@ -266,13 +260,6 @@ impl Call {
         method.map(|method| method.path.as_str())
     }
 
-    /// Whether it has one request and one response; `None` if its method is unknown.
-    #[inline]
-    #[doc(hidden)]
-    pub fn is_unary(&self) -> Option<bool> {
-        self.method.as_ref().map(|method| method.kind == Kind::Unary)
-    }
-
     /// The body of a stream's request, whose messages are counted as they pass.
     pub fn receiving<B>(&self, body: B) -> CountedRequest<B> {
         let bidirectional = |method: &&Arc<MethodCounters>| method.kind == Kind::BidiStream;
@@ -283,7 +270,6 @@ impl Call {
 
     /// Records the end of a call with one response, or that the call was refused before it began.
     #[inline]
-    #[doc(hidden)]
     pub fn end_unary(mut self, code: Code, message: &str) {
         if let Some(method) = self.method.as_ref().filter(|method| method.kind == Kind::Unary) {
             method.count_messages();
@@ -329,7 +315,6 @@ impl Call {
 
     /// The same call, once its stream of responses has begun.
     #[inline]
-    #[doc(hidden)]
     pub fn streaming(self) -> StreamingCall {
         StreamingCall(self)
     }

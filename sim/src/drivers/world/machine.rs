@@ -17,7 +17,7 @@ use keel_core::{Instant, NodeId, View};
 use keel_host::logger::{Level, LogFormat};
 use keel_host::{FailureKind, Logger, Stop};
 use keel_machine::clock::Clock;
-use keel_process::InitDaemon;
+use keel_machine::init_daemon::InitDaemon;
 use keel_runtime_tokio::internal::{World, start};
 use keel_server::archive::ArchiveWriter;
 use keel_server::config::AutopilotConfig;

@@ -25,13 +25,10 @@ pub struct AutopilotConfig {
     /// Enables authentication before clients are served (`--autopilot-root-password-file`).
     pub root_password: Option<RootPassword>,
     /// Reads the archive and the source to restore, if there is either.
-    #[doc(hidden)]
     pub backups: Option<Arc<dyn Backups>>,
     /// `--autopilot-restore-from`.
-    #[doc(hidden)]
     pub restore_from: Option<RestoreRequest>,
     /// `--archive-interval`.
-    #[doc(hidden)]
     pub archive_interval: Duration,
     /// Set when the server ends in order to be started again: it was removed, or is to recover its cluster.
     pub restart: Stop,

@@ -23,7 +23,6 @@ pub trait Backups: Debug + Send + Sync {
 
 impl AutopilotConfig {
     /// What these settings add to the labels of the archive.
-    #[doc(hidden)]
     #[must_use]
     pub fn archive_owner(&self) -> ArchiveOwner {
         ArchiveOwner {

@@ -8,9 +8,7 @@ mod root_password;
 pub(super) mod traffic;
 
 pub use autopilot::AutopilotConfig;
-#[doc(hidden)]
 pub use backups::Backups;
-#[doc(hidden)]
 pub use node::{CLUSTER_TOKEN_DEFAULT, default_node};
 pub use rollback::{EtcdVersion, RollbackSetting};
 pub use root_password::RootPassword;
@@ -248,7 +246,7 @@ impl Config {
 
     /// Whether clients may use an address with and without TLS, since there is a URL for each.
     #[must_use]
-    pub fn is_tls_optional(&self, listen: &Listen, endpoint: Endpoint) -> bool {
+    pub(crate) fn is_tls_optional(&self, listen: &Listen, endpoint: Endpoint) -> bool {
         let has = |urls: &[Listen], secure| {
             urls.iter().any(|other| other.addr == listen.addr && other.is_secure() == secure)
         };
@@ -297,7 +295,6 @@ impl Config {
 
     /// Lowers the number of shards to what this limit of file descriptors allows, and warns if it does.
     /// `executor` is how many of them the executor of a shard holds, if that is known.
-    #[doc(hidden)]
     pub fn fit_shards_to(&mut self, descriptors: Option<u64>, executor: Option<usize>) {
         let most = shards_max(descriptors, executor, self.listeners().count());
         if self.shards > most {
@@ -423,7 +420,7 @@ impl Listen {
     /// Whether this shard accepts connections. The shards share a port, but a file belongs to one
     /// listener.
     #[must_use]
-    pub fn is_accepted_on(&self, shard: usize) -> bool {
+    pub(crate) fn is_accepted_on(&self, shard: usize) -> bool {
         shard == 0 || matches!(self.addr, ListenAddress::Tcp(_))
     }
 }

@@ -52,7 +52,7 @@ impl StatePublisher {
     }
 
     /// Notes that the member list shows this member.
-    pub fn set_listed(&self) {
+    pub(crate) fn set_listed(&self) {
         self.shared.set_listed();
     }
 
@@ -101,7 +101,7 @@ impl StatePublisher {
     }
 
     /// Updates the auth tokens.
-    pub fn forward_token_change(&self, now: Instant, news: Token) {
+    pub(crate) fn forward_token_change(&self, now: Instant, news: Token) {
         self.shared.apply_token_change(now, news);
     }
 

@@ -28,13 +28,11 @@ pub trait InputRecorder {
     fn end(&mut self, node: &Node);
 
     /// Whether the recording is on the member's disk, and has not yet given way.
-    #[doc(hidden)]
     fn holds_room(&self) -> bool {
         false
     }
 
     /// Writes need that room: the recording ends, and its deletion begins. It may be asked again meanwhile.
-    #[doc(hidden)]
     fn give_way(&mut self) {}
 }
 

@@ -14,7 +14,6 @@ use tonic::codegen::Service;
 
 /// A connection for generated clients, one clone for each.
 #[derive(Clone)]
-#[doc(hidden)]
 pub struct GrpcConnection(SendRequest<Body>);
 
 impl GrpcConnection {

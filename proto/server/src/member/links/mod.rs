@@ -28,7 +28,6 @@ mod routes;
 mod snapshot;
 mod stream_reader;
 
-#[doc(hidden)]
 pub use grpc::GrpcConnection;
 pub(super) use leader_requests::route_leader_calls;
 pub use leader_requests::serve_leader_calls;
@@ -233,7 +232,7 @@ impl<H: Host> PeerLinks<H> {
     }
 
     /// Sets the URLs of a sender that the log does not name yet.
-    pub fn add_unknown_peer(&mut self, peer: NodeId, urls: Vec<String>) {
+    pub(crate) fn add_unknown_peer(&mut self, peer: NodeId, urls: Vec<String>) {
         if self.links.contains_key(&peer) {
             return;
         }
@@ -261,7 +260,7 @@ impl<H: Host> PeerLinks<H> {
     }
 
     /// A peer has opened a stream, whose queue replaces an older one.
-    pub fn attach_stream(
+    pub(crate) fn attach_stream(
         &mut self,
         peer: NodeId,
         channel: Channel,
@@ -299,7 +298,7 @@ impl<H: Host> PeerLinks<H> {
     }
 
     /// The connected peers that run this release or a newer one.
-    pub fn peers_of_this_release(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn peers_of_this_release(&self) -> impl Iterator<Item = NodeId> {
         let known = self.links.iter().filter(|(_, link)| {
             link.checks_term && link.messages.as_ref().is_some_and(|it| !it.is_closed())
         });
@@ -326,7 +325,7 @@ impl<H: Host> PeerLinks<H> {
     }
 
     /// The channel for events from peers, and the metrics.
-    pub fn inputs_and_metrics(&self) -> (mpsc::Sender<PeerInput>, Metrics) {
+    pub(crate) fn inputs_and_metrics(&self) -> (mpsc::Sender<PeerInput>, Metrics) {
         (self.inputs.clone(), self.metrics.clone())
     }
 
@@ -336,7 +335,7 @@ impl<H: Host> PeerLinks<H> {
     }
 
     /// Drops the links to removed members, after the last messages to them.
-    pub fn drop_removed_peers(&mut self) {
+    pub(crate) fn drop_removed_peers(&mut self) {
         self.removed_peers.clear();
     }
 

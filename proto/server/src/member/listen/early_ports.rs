@@ -12,7 +12,6 @@
 //! So a gRPC client hears nothing from a member that cannot serve, and sends its calls to the others.
 
 use super::http_server::{HttpServer, serve};
-use super::peers::unread_counters;
 use crate::admission::Slot;
 use crate::api::{Access, RequestBody, StartupPages, classify, page_response};
 use crate::member::config::traffic::Traffic;
@@ -27,6 +26,7 @@ use crate::{Metrics, Services};
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use keel_host::tls::offers_http1;
 use keel_host::{BoxedTask, Failure, Logger, Stop};
+use keel_transport::acceptor::unread_counters;
 use keel_transport::balancer::{AcceptedConnection, new_shard_connections};
 use keel_transport::descriptors::assumed_connections;
 use keel_transport::socket_file::SocketFile;

@@ -38,13 +38,11 @@ pub trait Answer: Clone + 'static {
     }
 
     /// The services, if its connections end while they are unavailable.
-    #[doc(hidden)]
     fn supervisor(&self) -> Option<&Services> {
         None
     }
 
     /// What its clients share with others.
-    #[doc(hidden)]
     fn admission(&self) -> Admission {
         Admission::default()
     }

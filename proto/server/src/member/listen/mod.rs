@@ -1,11 +1,10 @@
 //! The ports of a member, and the shards that serve their connections.
 
-pub(super) mod client_budget;
 pub mod early_ports;
 pub(super) mod http_server;
 mod hub;
 mod listener;
-pub mod peers;
+pub(super) mod peers;
 mod read_batch;
 mod remote_service;
 mod shadow_port;

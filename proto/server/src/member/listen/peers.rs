@@ -23,7 +23,7 @@ use http::header::ORIGIN;
 use keel_core::NodeId;
 use keel_host::tls::Endpoint;
 use keel_host::{BoxedTask, Failure, Host, Logger, Stop, TaskGuard, Time, format_timestamp};
-pub use keel_transport::acceptor::unread_counters;
+use keel_transport::acceptor::unread_counters;
 use keel_transport::balancer::{ShardConnections, new_peer_connections};
 use keel_transport::descriptors;
 use std::collections::BTreeSet;
@@ -186,21 +186,6 @@ pub(in crate::member) trait EarlyPorts {
         service: BoxedService,
         work: impl Future<Output = T>,
     ) -> Result<T, Failure>;
-}
-
-/// Those of a host that cannot listen.
-pub(in crate::member) struct NoPorts;
-
-impl EarlyPorts for NoPorts {
-    async fn while_serving<T>(
-        &self,
-        _: &Config,
-        _: &Logger,
-        _: BoxedService,
-        work: impl Future<Output = T>,
-    ) -> Result<T, Failure> {
-        Ok(work.await)
-    }
 }
 
 impl<R: ServerRuntime> EarlyPorts for R {

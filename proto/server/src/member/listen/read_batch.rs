@@ -22,7 +22,7 @@ const TOGETHER: usize = 1024;
 impl Handle {
     /// The same handle for the services of one shard, on whose thread this is called.
     #[must_use]
-    pub fn with_batched_reads<H: Host>(&self, host: &H) -> Handle {
+    pub(crate) fn with_batched_reads<H: Host>(&self, host: &H) -> Handle {
         let (sender, askers) = mpsc::unbounded_channel();
         host.spawn(gather(host.clone(), self.clone(), askers));
         self.with_read_batcher(sender)

@@ -26,7 +26,7 @@ const SLOW_SYNC: Duration = Duration::from_secs(1);
 
 /// Writes the lines, and remembers what etcd's texts need from earlier notes.
 #[derive(Debug)]
-pub struct Notes {
+pub(in crate::member) struct Notes {
     logger: Logger,
     audit: AuditLog,
     metrics: Metrics,
@@ -57,7 +57,7 @@ pub struct Notes {
 
 impl Notes {
     /// Notes of one member.
-    pub fn new(logger: Logger, metrics: Metrics, member: NodeId) -> Notes {
+    pub(in crate::member) fn new(logger: Logger, metrics: Metrics, member: NodeId) -> Notes {
         Notes {
             logger,
             audit: AuditLog::default(),
@@ -81,13 +81,13 @@ impl Notes {
 
     /// The same, with a warning if applying takes longer than this.
     #[must_use]
-    pub fn warning_from(self, slow_apply: Duration) -> Notes {
+    pub(crate) fn warning_from(self, slow_apply: Duration) -> Notes {
         Notes { slow_apply, ..self }
     }
 
     /// The same, with a warning if heartbeats are sent later than at this interval.
     #[must_use]
-    pub fn expecting_heartbeats(self, every: Duration) -> Notes {
+    pub(crate) fn expecting_heartbeats(self, every: Duration) -> Notes {
         Notes { heartbeats: Heartbeats::every(every), ..self }
     }
 
@@ -112,7 +112,7 @@ impl Notes {
     }
 
     /// Logs when a peer becomes active or inactive.
-    pub fn on_peer_input(&mut self, input: &PeerInput) {
+    pub(in crate::member) fn on_peer_input(&mut self, input: &PeerInput) {
         match input {
             PeerInput::Up { peer, .. } if self.active.insert(*peer) => {
                 self.logger.info("peer became active", &[("peer-id", peer.to_string().into())]);
@@ -131,7 +131,7 @@ impl Notes {
     }
 
     /// Records that a heartbeat is sent, and logs it if that is late.
-    pub fn heartbeat(&mut self, to: NodeId, now: Instant) {
+    pub(in crate::member) fn heartbeat(&mut self, to: NodeId, now: Instant) {
         let Some(late) = self.heartbeats.record_sent(to, now) else { return };
         self.metrics.heartbeat_late();
         let fields = [
@@ -169,7 +169,7 @@ impl Notes {
 
     /// Logs that data from a peer was refused. The peer retries at once, so a repeated reason is
     /// logged only once.
-    pub fn refused(&mut self, peer: NodeId, why: String) {
+    pub(in crate::member) fn refused(&mut self, peer: NodeId, why: String) {
         if self.refused.as_ref() != Some(&(peer, why.clone())) {
             let fields =
                 [("remote-peer-id", peer.to_string().into()), ("reason", why.as_str().into())];
@@ -179,7 +179,7 @@ impl Notes {
     }
 
     /// Logs that a peer refuses this member's streams.
-    pub fn refused_by(&self, peer: NodeId, why: &str) {
+    pub(crate) fn refused_by(&self, peer: NodeId, why: &str) {
         let fields = [("remote-peer-id", peer.to_string().into()), ("reason", why.into())];
         let message = "a peer refuses this member; --initial-cluster and --initial-cluster-token \
                        must be the same on all members";
@@ -187,7 +187,7 @@ impl Notes {
     }
 
     /// Logs that a peer has received a snapshot, or that it has not.
-    pub fn snapshot_sent(&self, peer: NodeId, arrived: bool) {
+    pub(crate) fn snapshot_sent(&self, peer: NodeId, arrived: bool) {
         let fields = [("remote-peer-id", peer.to_string().into())];
         if arrived {
             self.logger.info("sent database snapshot", &fields);
@@ -202,14 +202,14 @@ impl Notes {
     }
 
     /// Logs that there is no trusted connection to a peer.
-    pub fn log_tls_failure(&self, peer: NodeId, why: &str) {
+    pub(crate) fn log_tls_failure(&self, peer: NodeId, why: &str) {
         let fields = [("remote-peer-id", peer.to_string().into()), ("error", why.into())];
         self.logger.warn("prober detected unhealthy status", &fields);
     }
 
     /// Logs that the cluster has removed this member. All peers report that, on each of their
     /// streams, and one line is enough.
-    pub fn log_removal(&mut self) {
+    pub(crate) fn log_removal(&mut self) {
         if std::mem::replace(&mut self.expelled, true) {
             return;
         }
@@ -221,17 +221,17 @@ impl Notes {
     }
 
     /// Takes the node's status: a new leader is logged.
-    pub fn update_status(&mut self, status: Status) {
+    pub(crate) fn update_status(&mut self, status: Status) {
         self.leader_changed(status.leader, status.term);
     }
 
     /// Counts bytes written to the log.
-    pub fn logs(&self, bytes: usize) {
+    pub(in crate::member) fn logs(&self, bytes: usize) {
         self.metrics.logged(bytes);
     }
 
     /// Records a group commit; the duration includes the way from the driver and back.
-    pub fn synced(&mut self, took: Duration) {
+    pub(in crate::member) fn synced(&mut self, took: Duration) {
         self.metrics.fsync(took.as_secs_f64());
         if took > SLOW_SYNC {
             let expected = ("expected-duration", go_duration(SLOW_SYNC).into());
@@ -240,32 +240,32 @@ impl Notes {
     }
 
     /// Records a write to the log, without its sync where that is separate.
-    pub fn log_written(&self, took: Duration) {
+    pub(crate) fn log_written(&self, took: Duration) {
         self.metrics.log_written(took);
     }
 
     /// Records how long the node took for the last event: its notes are about that.
-    pub fn stepped(&mut self, took: Duration) {
+    pub(in crate::member) fn stepped(&mut self, took: Duration) {
         self.step_duration = took;
     }
 
     /// Records how long a checkpoint took to encode.
-    pub fn checkpoint_encoded(&self, took: Duration) {
+    pub(crate) fn checkpoint_encoded(&self, took: Duration) {
         self.metrics.checkpoint_encoded(took);
     }
 
     /// Records the write that made a checkpoint durable.
-    pub fn checkpoint_synced(&self, took: Duration) {
+    pub(crate) fn checkpoint_synced(&self, took: Duration) {
         self.metrics.checkpoint_synced(took);
     }
 
     /// Records a write to the state files.
-    pub fn stored(&mut self, took: Duration) {
+    pub(in crate::member) fn stored(&mut self, took: Duration) {
         self.metrics.backend_commit(took.as_secs_f64());
     }
 
     /// Logs a note, if it has a line.
-    pub fn note(&mut self, time: &impl Time, note: &Note) {
+    pub(in crate::member) fn note(&mut self, time: &impl Time, note: &Note) {
         match *note {
             Note::BecameFollower { term, leader: _ } => {
                 (self.term, self.election_announced) = (term, false);

@@ -4,7 +4,7 @@ mod read;
 mod refusal;
 mod room;
 
-pub use read::InitialState;
+pub(in crate::member) use read::InitialState;
 
 use super::{join, rejoin};
 use crate::member::autopilot::{PeerHost, Pilot, label_files, label_of, outcome};

@@ -140,13 +140,13 @@ impl PeerCounters {
 impl super::Metrics {
     /// The counter of bytes sent to a peer.
     #[must_use]
-    pub fn sent_to(&self, peer: NodeId) -> IntCounter {
+    pub(crate) fn sent_to(&self, peer: NodeId) -> IntCounter {
         self.0.peers.sent.with_label_values(&[self.0.peers.label(peer)])
     }
 
     /// The counter of bytes received from a peer.
     #[must_use]
-    pub fn received_from(&self, peer: NodeId) -> IntCounter {
+    pub(crate) fn received_from(&self, peer: NodeId) -> IntCounter {
         self.0.peers.received.with_label_values(&[self.0.peers.label(peer)])
     }
 
@@ -162,7 +162,7 @@ impl super::Metrics {
 
     /// The counter of messages to a peer that were lost.
     #[must_use]
-    pub fn lost_to(&self, peer: NodeId) -> IntCounter {
+    pub(crate) fn lost_to(&self, peer: NodeId) -> IntCounter {
         self.0.peers.sent_failures.with_label_values(&[self.0.peers.label(peer)])
     }
 

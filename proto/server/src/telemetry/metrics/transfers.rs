@@ -107,13 +107,13 @@ impl Drop for Transfer {
 impl Metrics {
     /// Starts a transfer to a peer.
     #[must_use]
-    pub fn sends_state(&self, peer: NodeId) -> Transfer {
+    pub(crate) fn sends_state(&self, peer: NodeId) -> Transfer {
         self.0.peers.states_sent.begin(&self.0.peers.label(peer))
     }
 
     /// Starts a transfer from a peer.
     #[must_use]
-    pub fn receives_state(&self, peer: NodeId) -> Transfer {
+    pub(crate) fn receives_state(&self, peer: NodeId) -> Transfer {
         self.0.peers.states_received.begin(&self.0.peers.label(peer))
     }
 }

@@ -17,7 +17,7 @@ use keel_wire::messages::convert::{decode_entry, force_new_cluster, is_removed};
 use std::collections::BTreeSet;
 
 /// The state from which a member starts.
-pub struct InitialState {
+pub(in crate::member) struct InitialState {
     /// The node's configuration.
     pub node_config: keel_core::Config,
     /// Members that are known before this member's log names them.
