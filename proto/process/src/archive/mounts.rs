@@ -2,6 +2,7 @@
 //! the next mount hides.
 
 use keel_host::Failure;
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use std::{fs, io};
 const FSTAB: &str = "/etc/fstab";
 const MOUNTS: &str = "/proc/self/mounts";
 
-/// Checks that each file system that fstab lists at or above a path is mounted.
+/// Checks that each file system that fstab lists on the way to a path is mounted.
 ///
 /// # Errors
 ///
@@ -25,7 +26,7 @@ pub fn check_mounted(path: &Path) -> Result<(), Failure> {
     }
 }
 
-/// A mount point at or above a path that is in fstab but not mounted.
+/// A mount point on the way to a path that is in fstab but not mounted.
 fn missing_mount(
     path: &Path,
     read: impl Fn(&str) -> io::Result<Vec<u8>>,
@@ -39,15 +40,38 @@ fn missing_mount(
         ))),
     };
     let wanted = points_in(FSTAB)?;
-    // In a chroot, the root is not among the mounts.
-    for dir in path.ancestors().filter(|dir| dir.parent().is_some()) {
-        let real = dir.canonicalize().unwrap_or_else(|_| dir.into());
-        let is_wanted = wanted.iter().any(|point| point == dir || *point == real);
-        if is_wanted && !points_in(MOUNTS)?.contains(&real) {
+    for dir in directories_on_the_way(path) {
+        let real = resolved(&dir);
+        // Resolving every point of fstab could hang on a share that has nothing to do with the archive.
+        let leads_here =
+            |point: &Path| point.file_name() == real.file_name() && resolved(point) == real;
+        let is_wanted = wanted.iter().any(|point| *point == dir || leads_here(point));
+        // In a chroot, the root is not among the mounts.
+        if is_wanted && real.parent().is_some() && !points_in(MOUNTS)?.contains(&real) {
             return Ok(Some(real));
         }
     }
     Ok(None)
+}
+
+/// The ancestors of a path, and those of each link's target among them. A target counts even if it does not exist, as
+/// while its share is away.
+fn directories_on_the_way(path: &Path) -> BTreeSet<PathBuf> {
+    let (mut found, mut paths) = (BTreeSet::new(), vec![path.to_owned()]);
+    while let Some(path) = paths.pop() {
+        for dir in path.ancestors() {
+            if found.insert(dir.to_owned())
+                && let (Some(parent), Ok(target)) = (dir.parent(), dir.read_link())
+            {
+                paths.push(resolved(parent).join(target));
+            }
+        }
+    }
+    found
+}
+
+fn resolved(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.into())
 }
 
 /// The second column of a table in the format of fstab. As for `mount`, the table is bytes and has no encoding.
@@ -92,6 +116,36 @@ mod tests {
             let read = |table: &str| Ok(if table == FSTAB { &fstab[..] } else { mounted }.to_vec());
             let found = missing_mount(Path::new(archive), read).expect("both can be read");
             assert_eq!(found, missing.map(PathBuf::from), "{archive}");
+        }
+    }
+
+    #[test]
+    fn a_link_does_not_hide_a_share() {
+        let dir = tempfile::tempdir().expect("there is room");
+        let root = resolved(dir.path());
+        fs::create_dir_all(root.join("mnt/share/etcd")).expect("there is room");
+        for (link, target) in [
+            ("backups", "mnt/share/etcd"),
+            ("chain", "backups"),
+            ("dangling", "mnt/share/none"),
+            ("media", "mnt"),
+            ("loop", "mnt/../loop"),
+        ] {
+            std::os::unix::fs::symlink(target, root.join(link)).expect("there is room");
+        }
+        let line = |point: &str| format!("nas:/ {} nfs", root.join(point).display()).into_bytes();
+        for (archive, listed, mounted, waits) in [
+            ("backups", "mnt/share", "other", true),
+            ("chain/new", "mnt/share", "other", true),
+            ("dangling", "mnt/share", "other", true),
+            ("mnt/share/etcd", "media/share", "other", true),
+            ("backups", "mnt/share", "mnt/share", false),
+            ("backups", "media/share", "mnt/share", false),
+            ("loop", "mnt/share", "other", false),
+        ] {
+            let read = |table: &str| Ok(line(if table == FSTAB { listed } else { mounted }));
+            let found = missing_mount(&root.join(archive), read).expect("both can be read");
+            assert_eq!(found, waits.then(|| root.join("mnt/share")), "{archive}, {listed}");
         }
     }
 
