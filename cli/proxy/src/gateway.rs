@@ -57,9 +57,8 @@ impl Gateway {
     ///
     /// # Errors
     ///
-    /// A flag cannot act, there is no endpoint, or the address cannot be listened on.
+    /// There is no endpoint, or the address cannot be listened on.
     pub(super) async fn run(self, logger: Logger) -> Result<(), ExitError> {
-        self.check()?;
         let authorities = Some(self.trusted_ca_file.as_str()).filter(|path| !path.is_empty());
         let endpoints = self.named.find(authorities, &logger).await?;
         let targets = endpoints.iter().map(GatewayTarget::of).collect::<Result<Vec<_>, _>>()?;

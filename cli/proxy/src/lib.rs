@@ -10,10 +10,11 @@
 mod endpoints;
 mod gateway;
 mod grpc;
+mod lost_flags;
 
 pub use grpc::WatchProxy;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use gateway::Gateway;
 use grpc::GrpcProxy;
 use keel_host::Logger;
@@ -66,25 +67,27 @@ enum GrpcProxyCommand {
 
 /// Runs a proxy until a signal ends it.
 pub fn main() -> ExitCode {
-    let (args, _) = match command_line::parse::<ProxyArgs>() {
-        Ok(parsed) => parsed,
-        Err(end) => return end,
-    };
-    exit_code("", run(args.command))
+    match checked(&Vec::from_iter(std::env::args_os().skip(1))) {
+        Ok(command) => exit_code("", run(command)),
+        Err(end) => end,
+    }
 }
 
 /// Judges a proxy's command line as its start does, without the network, and changes nothing.
 pub fn check(words: &[OsString]) -> ExitCode {
-    let checked = match command_line::parse_words::<ProxyArgs>(words) {
-        Ok((args, _)) => match args.command {
-            ProxyCommand::Gateway { command: GatewayCommand::Start(gateway) } => gateway.check(),
-            ProxyCommand::GrpcProxy { command: GrpcProxyCommand::Start(proxy) } => {
-                proxy.check_with_files()
-            }
-        },
-        Err(end) => return end,
-    };
-    exit_code("", checked)
+    checked(words).err().unwrap_or(ExitCode::SUCCESS)
+}
+
+/// The command of a line, unless it is refused for a reason that needs no network.
+fn checked(words: &[OsString]) -> Result<ProxyCommand, ExitCode> {
+    let (ProxyArgs { command }, _) = command_line::parse_words::<ProxyArgs>(words)?;
+    let verdict = lost_flags::refuse(&ProxyArgs::command(), words).and_then(|()| match &command {
+        ProxyCommand::Gateway { command: GatewayCommand::Start(gateway) } => gateway.check(),
+        ProxyCommand::GrpcProxy { command: GrpcProxyCommand::Start(proxy) } => {
+            proxy.check_with_files()
+        }
+    });
+    verdict.map(|()| command).map_err(|refusal| exit_code("", Err(refusal)))
 }
 
 fn run(command: ProxyCommand) -> Result<(), ExitError> {

@@ -77,6 +77,17 @@ fn a_protection_that_cannot_act_is_refused() {
         ),
         ("grpc-proxy", "--auto-tls --self-signed-cert-validity=9999", "before the year 10000"),
         ("grpc-proxy", "--cacert=CA --insecure-skip-tls-verify", "turns --cacert off"),
+        (
+            "grpc-proxy",
+            "--namespace --trusted-ca-file=CA",
+            "--namespace has no value, and would swallow --trusted-ca-file",
+        ),
+        ("gateway", "--discovery-srv-name --insecure-discovery", "has no value"),
+        (
+            "grpc-proxy",
+            "--trusted-ca-file CA --trusted-ca-file=",
+            "the last --trusted-ca-file is empty",
+        ),
         ("grpc-proxy", "--cacert=CA", "has no TLS, so --cacert and --cert cannot protect it"),
     ];
     let places = format!("--listen-addr=127.0.0.1:0 --endpoints=http://{}", free_addr());

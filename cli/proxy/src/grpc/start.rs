@@ -44,13 +44,12 @@ use tokio::task::spawn_local;
 const LISTENERS: usize = 2;
 
 impl GrpcProxy {
-    /// Serves until it is dropped.
+    /// Serves until it is dropped. The flags have passed [`check_with_files`](GrpcProxy::check_with_files).
     ///
     /// # Errors
     ///
-    /// A flag is invalid, or an address cannot be listened on.
+    /// There is no endpoint, or an address cannot be listened on.
     pub(crate) async fn run(self, logger: Logger) -> Result<(), ExitError> {
-        self.check()?;
         let server = self.server()?.inspect(|server| server.log_to(&logger));
         let authorities = Some(self.cacert.as_str()).filter(|path| !path.is_empty());
         let endpoints = self.named.find(authorities, &logger).await?;

@@ -26,6 +26,7 @@ use std::ops::Range;
 const REFUSED: &[&str] = &[
     // A protecting setting that would not hold.
     " is empty: ",
+    " has no value, and would swallow ",
     " would be ignored",
     " cannot act",
     "the list has only empty items",

@@ -36,6 +36,13 @@ impl CommandLine {
         }
     }
 
+    /// Whether an empty value undoes an earlier one of the same flag.
+    pub(super) fn is_undone(&self, flag: &Flag) -> bool {
+        let mut values = self.0.get_many::<OsString>(flag.name).into_iter().flatten();
+        self.value(flag).is_some_and(|value| value.is_empty())
+            && values.any(|value| !value.is_empty() && *value != flag.default)
+    }
+
     /// The last value of the flag with this name.
     pub(super) fn last(&self, name: &str) -> Option<&OsString> {
         self.0.get_many(name)?.next_back()
@@ -67,8 +74,8 @@ fn command() -> Command {
         .args(flags)
 }
 
-/// Converts arguments for clap: Go accepts one dash or two, and takes whatever follows a flag as
-/// its value.
+/// Converts arguments for clap: Go accepts one dash or two, and takes whatever follows a flag as its value. Another flag
+/// in that place is refused, since a shell leaves no word for a variable that is unset.
 fn in_claps_form(args: impl Iterator<Item = OsString>) -> Result<Vec<OsString>, SettingError> {
     let mut args = args.peekable();
     let mut out = Vec::new();
@@ -86,6 +93,12 @@ fn in_claps_form(args: impl Iterator<Item = OsString>) -> Result<Vec<OsString>, 
         let mut flag = OsString::from("--");
         flag.push(text);
         if let Some(value) = takes_next.then(|| args.next()).flatten() {
+            if let Some(next) = named_flag(&value) {
+                return Err(SettingError::syntax(format!(
+                    "--{} has no value, and would swallow --{next}: give it one, or leave it out",
+                    text.display()
+                )));
+            }
             flag.push("=");
             flag.push(value);
         }
@@ -94,6 +107,12 @@ fn in_claps_form(args: impl Iterator<Item = OsString>) -> Result<Vec<OsString>, 
     // With these, manifests for etcd 3.5 turn off what is gone.
     out.retain(|arg| arg != "--enable-v2=false" && arg != "--proxy=off");
     Ok(out)
+}
+
+/// The flag that an argument names, with or without a value.
+fn named_flag(arg: &OsStr) -> Option<&'static str> {
+    let written = dashed(arg)?.as_bytes().split(|byte| *byte == b'=').next()?;
+    accepted_flags().map(|(name, _)| name).find(|name| name.as_bytes() == written)
 }
 
 /// The text of a flag after one dash or two.

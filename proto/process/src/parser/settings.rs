@@ -27,6 +27,8 @@ pub struct Settings {
     set: BTreeMap<&'static str, SettingSource>,
     /// Flags that are named without a text, and have their default for now.
     emptied: BTreeMap<&'static str, SettingSource>,
+    /// Flags whose value a later, empty one on the command line undoes.
+    undone: Vec<&'static Flag>,
     /// Path of the configuration file, if there is one.
     file: Option<PathBuf>,
     /// The flags and variables that the file overrules, unless they only repeat a default.
@@ -123,6 +125,7 @@ impl Settings {
             values: all.map(|flag| (flag.name, flag.default.into())).collect(),
             set: BTreeMap::new(),
             emptied: BTreeMap::new(),
+            undone: Vec::new(),
             file: None,
             displaced: Vec::new(),
             unknown: Vec::new(),
@@ -186,6 +189,7 @@ impl Settings {
                 self.set(flag, &value, SettingSource::Line)?;
             }
         }
+        self.undone = flags().filter(|flag| line.is_undone(flag)).collect();
         for (name, value) in environment {
             self.read_variable(name, value)?;
         }
@@ -423,6 +427,11 @@ impl Settings {
         let all = flags().chain(flags::FILE_ONLY);
         let unset = all.filter(|flag| flag.empty != Empty::Unset && !self.is_set(flag.name));
         unset.filter_map(|flag| Some((flag, self.emptied.get(flag.name)?)))
+    }
+
+    /// The flags whose value a later, empty one undoes.
+    pub(super) fn undone(&self) -> &[&'static Flag] {
+        &self.undone
     }
 
     /// The flags and variables that the file overrules.

@@ -1,6 +1,6 @@
 //! Refuses a setting without a value, where its default would stand in. The table of flags says where that is so.
 
-use super::is_past;
+use super::{is_missed, is_past};
 use crate::parser::discovery::has_begun;
 use crate::parser::flags::{Flag, Options};
 use keel_host::settings::SettingError;
@@ -29,6 +29,14 @@ pub(super) fn refuse(options: &Options) -> Result<(), SettingError> {
         if is_read(options, flag)? {
             let place = settings.place_in(flag.name, source);
             return Err(SettingError::new(format!("{place} is empty: {}", remedy(flag))));
+        }
+    }
+    for flag in settings.undone() {
+        if is_read(options, flag)? && is_missed(options, flag)? {
+            return Err(SettingError::new(format!(
+                "the last --{} is empty: it would undo the earlier one, so give the flag only once",
+                flag.name
+            )));
         }
     }
     match SIGNS_OF_WAYS.into_iter().find(|(sign, _)| settings.is_changed(sign)) {

@@ -95,6 +95,27 @@ fn an_empty_value_is_refused_unless_etcd_takes_it_as_unset() {
 }
 
 #[test]
+fn an_empty_flag_undoes_no_protection() {
+    check(
+        Member::New,
+        &[
+            (
+                &format!("{CLIENT_TLS} --trusted-ca-file=a --trusted-ca-file="),
+                "the last --trusted-ca-file is empty: it would undo the earlier one",
+            ),
+            ("--wal-dir=/a --wal-dir=", "the last --wal-dir is empty"),
+            ("--config-file=/a --config-file=", "the last --config-file is empty"),
+            (&format!("{ARCHIVE} --archive-url="), "the last --archive-url is empty"),
+            ("--discovery-srv=a.invalid --discovery-srv=", "the last --discovery-srv is empty"),
+            (&format!("{CLIENT_TLS} --trusted-ca-file= --trusted-ca-file=a"), ""),
+            (&format!("{AUTOPILOT} --initial-cluster=a=http://a:1 --initial-cluster="), ""),
+            ("--wal-dir=/a --wal-dir= ETCD_WAL_DIR=/a", ""),
+            ("--tls-min-version=TLS1.2 --tls-min-version= --log-level=warn --log-level=", ""),
+        ],
+    );
+}
+
+#[test]
 fn a_protection_of_keels_own_is_refused_in_every_empty_form_while_it_would_act() {
     check(
         Member::Begun,

@@ -23,8 +23,20 @@ fn flags_are_read_as_go_reads_them() {
 }
 
 #[test]
-fn whatever_stands_behind_a_flag_is_its_value() {
-    let settings = read(&["--name", "-x", "--data-dir", "--name", "--name=b", "--log-level="], &[]);
+fn whatever_stands_behind_a_flag_is_its_value_unless_it_is_a_flag() {
+    for (args, next) in [
+        (["--wal-dir", "--trusted-ca-file=ca.crt"], "trusted-ca-file"),
+        (["-wal-dir", "-client-cert-auth"], "client-cert-auth"),
+        (
+            ["--wal-dir", "--experimental-initial-corrupt-check"],
+            "experimental-initial-corrupt-check",
+        ),
+    ] {
+        let line = read(&args, &[]).expect_err("a variable was unset").line;
+        let start = format!("--wal-dir has no value, and would swallow --{next}: ");
+        assert!(line.starts_with(&start), "{line}");
+    }
+    let settings = read(&["--name", "-x", "--data-dir=--name", "--name=b", "--log-level="], &[]);
     let settings = settings.expect("ok");
     assert_eq!(settings.text("name"), "b", "the last one wins");
     assert_eq!(settings.text("data-dir"), "--name");
