@@ -16,7 +16,7 @@ pub(in crate::parser) struct IdleKey {
     pub(in crate::parser) is_known: bool,
 }
 
-/// The idle keys at any depth. `known` has the keys that lead to each setting.
+/// The idle keys at any depth, also in lists. `known` has the keys that lead to each setting.
 pub(super) fn keys(documents: &Documents, known: &[Vec<&'static str>]) -> Vec<IdleKey> {
     let mut search = Search { documents, known, found: Vec::new() };
     for document in &documents.all {
@@ -39,8 +39,12 @@ struct Section {
 
 impl Search<'_> {
     fn section(&mut self, node: &Node, path: &[&str], outer: Section) {
+        if let Node::List(items) = node {
+            items.iter().for_each(|item| self.section(item, path, outer));
+        }
         for entry in node.entries() {
-            let Entry { key, line, anchor, value, .. } = entry;
+            let Entry { key, line, anchor, item_anchor, value, .. } = entry;
+            let is_in_template = outer.is_template || self.is_used(*item_anchor);
             let path = [path, &[key.as_str()]].concat();
             let known = self.known.iter().find(|keys| leads_to(&path, keys));
             let setting = known.filter(|keys| keys.len() == path.len());
@@ -61,14 +65,16 @@ impl Search<'_> {
                 self.found.push(IdleKey {
                     place: KeyPlace { line: *line, keys },
                     text: value.text().map(String::from),
-                    is_in_template: outer.is_template,
+                    is_in_template,
                     is_known: setting.is_some(),
                 });
             }
-            let is_used =
-                anchor.is_some_and(|anchor| self.documents.used_anchors.contains(&anchor));
-            let is_template = outer.is_template || is_used && known.is_none();
+            let is_template = is_in_template || self.is_used(*anchor) && known.is_none();
             self.section(value, &path, Section { is_template, is_merged });
         }
+    }
+
+    fn is_used(&self, anchor: Option<usize>) -> bool {
+        anchor.is_some_and(|anchor| self.documents.used_anchors.contains(&anchor))
     }
 }

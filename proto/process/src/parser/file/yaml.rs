@@ -31,6 +31,8 @@ pub(super) struct Entry {
     pub(super) key: String,
     pub(super) line: usize,
     pub(super) anchor: Option<usize>,
+    /// The anchor of the map around it, if that is the item of a list.
+    pub(super) item_anchor: Option<usize>,
     /// Whether a merge key has put it here.
     pub(super) is_merged: bool,
     pub(super) value: Node,
@@ -163,9 +165,18 @@ impl<'a> Reader<'a> {
         loop {
             match self.next_event()? {
                 Event::SequenceEnd { .. } => return Ok(Node::List(items)),
-                event => items.push(self.node(event)?),
+                event => items.push(self.item(event)?),
             }
         }
+    }
+
+    fn item(&mut self, event: Event<'a>) -> Result<Node, Mistake> {
+        let anchor = event.anchor_id();
+        let mut item = self.node(event)?;
+        if let Node::Map(entries) = &mut item {
+            entries.iter_mut().for_each(|entry| entry.item_anchor = anchor);
+        }
+        Ok(item)
     }
 
     fn map(&mut self) -> Result<Node, Mistake> {
@@ -187,7 +198,14 @@ impl<'a> Reader<'a> {
                     entries.extend(merged.ok_or(mistake("<< needs a map, or a list of maps"))?);
                 }
                 Node::Bare(key) | Node::Text(key) => {
-                    entries.push(Entry { key, line, anchor, is_merged: false, value });
+                    entries.push(Entry {
+                        key,
+                        line,
+                        anchor,
+                        item_anchor: None,
+                        is_merged: false,
+                        value,
+                    });
                 }
                 _ => return Err(mistake("a key must be a text")),
             }
