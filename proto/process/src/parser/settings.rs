@@ -37,7 +37,7 @@ pub struct Settings {
     unknown: Vec<String>,
     /// The keys of the file that set nothing.
     idle_keys: Vec<IdleKey>,
-    /// Without a file, the variables that have a value and set nothing.
+    /// The variables that have a value and set nothing.
     idle_variables: Vec<(String, OsString)>,
     /// The flags of etcd 3.5 and 3.6 that were set.
     experimental: Vec<ExperimentalFlag>,
@@ -112,6 +112,7 @@ impl Settings {
             }
             None => settings.read_flags(&line, &environment)?,
         }
+        settings.idle_variables = environment.into_iter().filter(is_idle).collect();
         settings.refuse_what_cannot_act()?;
         settings.forget_sample_cluster();
         Ok(if asks_for_health { Invocation::Health(settings) } else { Invocation::Serve(settings) })
@@ -215,12 +216,7 @@ impl Settings {
             }
             Some(flag) => self.set(flag, value, SettingSource::Environment)?,
             None if experimental_flags().any(|flag| variable(flag.name) == name) => {}
-            None => {
-                self.unknown.extend(name.starts_with("ETCD_").then(|| name.to_owned()));
-                if !value.is_empty() && name.to_ascii_uppercase().contains("ETCD") {
-                    self.idle_variables.push((name.to_owned(), value.to_owned()));
-                }
-            }
+            None => self.unknown.extend(name.starts_with("ETCD_").then(|| name.to_owned())),
         }
         Ok(())
     }
@@ -527,6 +523,14 @@ impl Settings {
             _ => SettingError::syntax(format!("invalid value {value:?} for flag -{name}: {why}")),
         }
     }
+}
+
+/// Whether a variable has a value and mentions etcd, but is that of no flag.
+fn is_idle((name, value): &(String, OsString)) -> bool {
+    let mut known = flags().map(|flag| flag.name).chain(experimental_flags().map(|flag| flag.name));
+    !value.is_empty()
+        && name.to_ascii_uppercase().contains("ETCD")
+        && !known.any(|flag| variable(flag) == *name)
 }
 
 #[cfg(test)]

@@ -16,13 +16,19 @@ const TLS_SECTIONS: [&str; 4] = [CLIENTS, PEERS, "ClientTLSInfo", "PeerTLSInfo"]
 const EXPECTED_NAMES: [(&str, &str); 2] =
     [("client-cert-allowed-cn", CLIENT_NAMES), ("client-ca-file", flag!("trusted-ca-file"))];
 
+/// How the names of keel's own protections begin. Nothing else shows that one of them is off.
+const OWN_FEATURES: [&str; 4] = ["autopilot-", "shadow-", "archive-recipients", "archive-identity"];
+
+/// The value of a name that lacks its `file` is likely the password itself, so renaming it would not do.
+const SAVE_PASSWORD: &str = "keep the password in a file, and name that in";
+
 /// How a name differs from the right one, the likeliest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Slip {
     /// In the case of its letters, in what stands between them, or only in its place.
     Form,
     OneLetter,
-    /// It has one word more or fewer.
+    /// It has one word more or fewer, not counting one such as `file` at its end.
     OneWord,
     TwoLetters,
 }
@@ -39,8 +45,13 @@ pub(super) fn refuse(options: &Options) -> Result<(), SettingError> {
         let value = value.to_string_lossy();
         // A client's ETCD_CLIENT_CERT, which has a path, is no attempt at ETCD_CLIENT_CERT_AUTH.
         let fits = flag.kind != Kind::Switch || switch(&value).is_some();
-        if fits && asks_for_change(flag, &value) && is_missed(options, flag)? {
+        let has_its_file = flag.name == flag!("config-file") && settings.has_file();
+        if fits && !has_its_file && asks_for_change(flag, &value) && is_missed(options, flag)? {
             let remedy = match flag.name {
+                _ if settings.has_file() => {
+                    format!("set {} in the configuration file", settings.spelling(flag.name))
+                }
+                _ if names_password_file(flag) => format!("{SAVE_PASSWORD} {}", flag.variable()),
                 CLIENT_NAMES => format!("write it as {CLIENT_NAMES} in a configuration file"),
                 _ => format!("rename it to {}", flag.variable()),
             };
@@ -74,6 +85,9 @@ fn fault_of_key(options: &Options, key: &IdleKey) -> Result<Option<String>, Sett
             "would be ignored: write each key and section once, in the first document".into()
         }
         (_, "config-file") => "would be ignored: a file cannot name another one".into(),
+        (_, name) if names_password_file(flag) => {
+            format!("would be ignored: {SAVE_PASSWORD} {name}, or remove it")
+        }
         _ => format!("would be ignored: write it as {}, or remove it", flag.keys().join(".")),
     }))
 }
@@ -96,6 +110,10 @@ fn first_missed(
         }
     }
     Ok(None)
+}
+
+fn names_password_file(flag: &Flag) -> bool {
+    flag.name.ends_with("password-file")
 }
 
 fn asks_for_change(flag: &Flag, text: &str) -> bool {
@@ -153,9 +171,29 @@ fn slip_of_flag(written: &str, flag: &Flag) -> Option<Slip> {
 
 /// How a name differs from one that is right for a flag, if it is near enough to be meant as that.
 fn slip(written: &str, right: &str, flag: &Flag) -> Option<Slip> {
-    // The names of the flags that decide who gets in are long, and hard to remember.
-    let by_word = decides_admission(flag) && is_one_word_off(&words(written), &words(right));
+    let by_word = is_near_in_words(&words(written), &words(right), flag);
     [letters(written, right), by_word.then_some(Slip::OneWord)].into_iter().flatten().min()
+}
+
+/// The names of the flags that decide who gets in, and of keel's own, are long and hard to remember. One of keel's own
+/// needs its first word: Bitnami's image has a variable `ETCD_ROOT_PASSWORD`.
+fn is_near_in_words(written: &[String], right: &[String], flag: &Flag) -> bool {
+    let is_own = OWN_FEATURES.iter().any(|start| flag.name.starts_with(start));
+    if !(decides_admission(flag) || is_own && written.first() == right.first()) {
+        return false;
+    }
+    let (written_stem, right_stem) = (stem(written), stem(right));
+    written_stem == right_stem
+        || is_one_word_off(&written_stem, &right_stem)
+        || is_one_word_off(written, right)
+}
+
+/// The words of a name in the singular, without a last one that only says that the value is a path.
+fn stem(words: &[String]) -> Vec<String> {
+    let singular = |word: &String| word.strip_suffix('s').unwrap_or(word).to_owned();
+    let mut stem = Vec::from_iter(words.iter().map(singular));
+    stem.pop_if(|last| ["file", "path"].contains(&last.as_str()));
+    stem
 }
 
 /// The shorter a name, the more others are near it by chance.
