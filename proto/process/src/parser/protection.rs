@@ -40,6 +40,15 @@ const FLAGS_THAT_PROTECT: [&str; 14] = [
     flag!("audit-log-level"),
 ];
 
+/// The flags with which a new member finds its cluster. Without any, it starts one of its own.
+const WAYS: [&str; 5] = [
+    flag!("initial-cluster"),
+    flag!("discovery-endpoints"),
+    flag!("discovery-srv"),
+    flag!("autopilot-peers"),
+    flag!("shadow-of"),
+];
+
 /// Refuses the first setting that was given and would not hold.
 pub(super) fn check(options: &Options) -> Result<(), SettingError> {
     misnamed::refuse(options)?;
@@ -50,6 +59,29 @@ pub(super) fn check(options: &Options) -> Result<(), SettingError> {
 /// Whether this member would miss a protection that was asked for with a flag, but not in a form that counts.
 fn is_missed(options: &Options, flag: &Flag) -> Result<bool, SettingError> {
     Ok(protects(flag) && !is_in_force(options, flag) && !is_past(options, flag)?)
+}
+
+/// Whether a value of this flag would have changed anything for this member.
+fn is_read(options: &Options, flag: &Flag) -> Result<bool, SettingError> {
+    if WAYS.contains(&flag.name) {
+        return would_start_alone(options);
+    }
+    let has_autopilot = options.autopilot_peers.is_some();
+    let is_feature_on = match flag.name {
+        "initial-cluster-state" => !has_autopilot && options.shadow_of.is_none(),
+        // etcd 3.5 takes an empty mode, and without a retention both modes mean the same.
+        "auto-compaction-mode" => options.written.is_changed(flag!("auto-compaction-retention")),
+        "archive-recipients" => options.archive_url.is_some(),
+        "archive-identity" => options.autopilot_restore || options.autopilot_restore_from.is_some(),
+        name if name.starts_with("autopilot-") => has_autopilot,
+        name if name.starts_with("shadow-") => options.shadow_of.is_some(),
+        _ => true,
+    };
+    Ok(is_feature_on && !is_past(options, flag)?)
+}
+
+fn would_start_alone(options: &Options) -> Result<bool, SettingError> {
+    Ok(!WAYS.iter().any(|way| options.written.is_changed(way)) && !has_begun(options)?)
 }
 
 fn protects(flag: &Flag) -> bool {

@@ -67,6 +67,7 @@ pub(super) enum SettingSource {
 pub(super) struct Displaced {
     pub(super) flag: &'static Flag,
     pub(super) source: SettingSource,
+    pub(super) text: String,
     /// Whether the file leaves the setting with another value.
     pub(super) differs: bool,
 }
@@ -174,7 +175,7 @@ impl Settings {
                 let text = flag.read(&value.to_string_lossy()).unwrap_or_default();
                 if text.is_empty() || text != flag.default {
                     let differs = text != self.value(flag.name).to_string_lossy();
-                    self.displaced.push(Displaced { flag, source, differs });
+                    self.displaced.push(Displaced { flag, source, text, differs });
                 }
             }
         }

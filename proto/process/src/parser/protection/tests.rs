@@ -149,6 +149,19 @@ fn only_a_new_member_needs_to_know_its_cluster() {
         ("ETCD_INITIAL_CLUSTR=a=http://a:1", "rename it to ETCD_INITIAL_CLUSTER,"),
         ("ETCD_INITIAL_CLUSTER_STATUS=existing", "rename it to ETCD_INITIAL_CLUSTER_STATE,"),
         ("--initial-cluster-state=existing file: ", "set initial-cluster-state there"),
+        ("ETCD_INITIAL_CLUSTER_STATE=existing file: ", "set initial-cluster-state there"),
+        ("ETCD_INITIAL_CLUSTER=a=http://a:1,b=http://b:1 file: ", "set initial-cluster there"),
+        (
+            "ETCD_INITIAL_CLUSTER=a=http://a:1,a=http://a:2 ETCD_INITIAL_CLUSTER_STATE=new file: ",
+            "",
+        ),
+        ("ETCD_INITIAL_CLUSTER_STATE=existing file: autopilot-peers: http://a:1,http://b:1", ""),
+        (
+            "ETCD_INITIAL_CLUSTER=a=http://a:1,b=http://b:1 ETCD_INITIAL_CLUSTER_STATE=existing \
+             file: name: a\ninitial-cluster: a=http://a:1,b=http://b:1\n\
+             initial-cluster-state: existing",
+            "",
+        ),
         ("--initial-cluster= --discovery-srv=a.invalid", ""),
         (&format!("{AUTOPILOT} --initial-cluster= --initial-cluster-state="), ""),
         ("ETCD_INITIAL_CLUSTER= ETCD_INITIAL_CLUSTER_STATE=", ""),
