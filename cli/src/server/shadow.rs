@@ -75,11 +75,35 @@ pub(super) fn begin(
 /// What a client needs at the most open of the member's ports.
 fn own_access(options: &Options) -> ClientAccess {
     let mut ports = options.listen_client_urls.iter().chain(&options.listen_client_http_urls);
-    match ports.any(|it| it.url.starts_with("http:")) {
+    match ports.any(|port| !port.is_secure()) {
         true => ClientAccess::Plain,
         false if options.client_cert_auth || options.trusted_ca_file.is_some() => {
             ClientAccess::Certificate
         }
         false => ClientAccess::Tls,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keel_process::parser::{CheckedConfig, Invocation, Settings};
+
+    #[test]
+    fn the_most_open_url_counts() {
+        for (urls, access) in [
+            ("https://127.0.0.1:1,unixs://a:1", ClientAccess::Certificate),
+            ("https://127.0.0.1:1,http://127.0.0.1:2", ClientAccess::Plain),
+            ("https://127.0.0.1:1,unix://a:1", ClientAccess::Plain),
+        ] {
+            let line = format!(
+                "--listen-client-urls={urls} --advertise-client-urls=https://a:1 --cert-file=c \
+                 --key-file=k --trusted-ca-file=a --data-dir=/nowhere/data"
+            );
+            let read = Settings::read(line.split(' '), []);
+            let Ok(Invocation::Serve(settings)) = read else { panic!("{read:?}") };
+            let checked = CheckedConfig::of(&settings).expect(urls);
+            assert_eq!(own_access(&checked.options), access, "{urls}");
+        }
     }
 }

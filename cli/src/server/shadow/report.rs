@@ -4,7 +4,7 @@ use super::record::{TrialRecord, unix_seconds};
 use super::survey::ClusterSurvey;
 use super::trial::Trial;
 use keel_core::NodeId;
-use keel_core::membership::shadow::{Findings, Observations};
+use keel_core::membership::shadow::{ClientAccess, Findings, Observations};
 use keel_wire::messages::shadow::{KeyDifference, ShadowReport, ShadowVerdict};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -31,8 +31,9 @@ impl Trial {
             disk_bytes: disk_usage(data_dir) + wal_dir.map_or(0, disk_usage),
             counts: record.counts,
             first_difference: record.first_key.clone().map(|difference| KeyDifference {
-                // Whoever the voters would refuse must not learn a key here.
-                key: difference.key.filter(|_| self.options.access >= self.voters.access),
+                key: difference
+                    .key
+                    .filter(|_| may_name_keys(self.options.access, self.voters.access)),
                 ..difference
             }),
             members: survey.members.clone(),
@@ -69,6 +70,11 @@ impl Trial {
     }
 }
 
+/// Whoever the voters would refuse must not learn a key here. The shadow cannot know which certificates they take.
+fn may_name_keys(own: ClientAccess, voters: ClientAccess) -> bool {
+    voters != ClientAccess::Certificate && own >= voters
+}
+
 /// The bytes of the files below a directory.
 fn disk_usage(dir: &Path) -> u64 {
     let usage = |entry: fs::DirEntry| match entry.metadata() {
@@ -78,4 +84,24 @@ fn disk_usage(dir: &Path) -> u64 {
         Err(_) => 0,
     };
     fs::read_dir(dir).into_iter().flatten().flatten().map(usage).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ClientAccess::{Certificate, Plain, Tls};
+
+    #[test]
+    fn a_key_is_named_only_if_the_voters_ask_no_more_of_its_reader() {
+        for (own, voters, names) in [
+            (Plain, Plain, true),
+            (Tls, Tls, true),
+            (Certificate, Tls, true),
+            (Plain, Tls, false),
+            (Tls, Certificate, false),
+            (Certificate, Certificate, false),
+        ] {
+            assert_eq!(may_name_keys(own, voters), names, "{own:?} beside {voters:?}");
+        }
+    }
 }
