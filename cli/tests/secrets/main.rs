@@ -4,6 +4,7 @@
 mod markers;
 
 use age::secrecy::ExposeSecret;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use keel_testing::certificates::Authority;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::http::{http_exchange, http_get};
@@ -141,6 +142,8 @@ fn use_proxies_and_console(search: &mut Search, server: &Server, root: &str) {
         let endpoints = format!("--endpoints=http://root:{root}@{}", server.endpoint());
         search.start_proxy(command, &[endpoints]);
     }
+    let advertised = format!("--advertise-client-url=http://root:{root}@{}", free_addr());
+    search.start_proxy("grpc-proxy", &[format!("--endpoints={}", server.endpoint()), advertised]);
     let mut console = server.unhurried_ctl().spawn(&[&user, "console"]);
     let url = console.next_lines(1).concat();
     let (address, secret) = url["http://".len()..].split_once("/#").expect("it has a secret");
@@ -212,7 +215,8 @@ fn private_keys_and_signed_tokens_reach_no_output() {
     }
     files::write(&key, &pem);
     // The key in place of the name of its file.
-    broken_keys.push(pem);
+    let without_label = pem.lines().filter(|line| !line.starts_with('-')).collect();
+    broken_keys.extend([BASE64_STANDARD.encode(&pem), without_label, pem]);
     for broken in &broken_keys {
         search.run(&ctl, &["--debug", "--cert", &cert, "--key", broken, "auth", "status"]);
         for (cert_flag, key_flag) in [("cert", "key"), ("cert-file", "key-file")] {
@@ -267,7 +271,16 @@ fn secrets_in_the_settings_of_a_server_reach_no_output() {
         vec![format!("--discovery-passwd={secret}")],
         vec![format!("--auth-token=jwt,sign-method=HS256,priv-key={two_lines}")],
         vec![format!("--auth-token=jwt,sign-method=RS256,priv-key={two_lines}")],
+        vec![format!("--auth-token=jwt,sign-method=HS256,priv-key={secret}")],
+        vec![format!("--auth-token=jwt,sign-method=HS256,priv-key={secret}==")],
         vec![peers.clone(), format!("--autopilot-root-password-file={two_lines}")],
+        vec![peers.clone(), format!("--autopilot-root-password-file={secret}")],
+        vec![format!("--advertise-client-urls=http://ann:{secret}@{closed}")],
+        vec![format!("--initial-advertise-peer-urls=http://ann:{secret}@{closed}")],
+        vec![
+            String::from("--self-repair"),
+            format!("--self-repair-from=http://ann:{secret}@{closed}"),
+        ],
         vec![format!("--archive-url=file://ann:{secret}@share/etcd")],
         vec![peers.clone(), format!("--autopilot-restore-from=file://ann:{secret}@share/etcd")],
         vec![format!("--shadow-of=ftp://ann:{secret}@{closed}")],

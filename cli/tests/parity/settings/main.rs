@@ -40,6 +40,8 @@ const REFUSED: &[&str] = &[
     // URLs that cannot be used: without a port, with one that does not exist, or with a query.
     "URL address does not have the form",
     "URL must not contain a path",
+    // etcd logs them, and shows them in the member list.
+    "takes no user and no password",
     // etcd starts without the port, or crashes if the machine has a default route.
     "it names no URL",
     // etcd crashes soon after its start.

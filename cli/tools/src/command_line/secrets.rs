@@ -4,9 +4,10 @@ use super::find::Found;
 use crate::exit::ExitError;
 use clap::ArgMatches;
 use keel_host::settings::endpoint::refuse_credentials;
+use keel_host::settings::keys::has_key;
 
-/// Signs of a private key: its label in PEM, and the start of PEM in base64, as a kubeconfig has it.
-const KEY_SIGNS: [&str; 2] = ["PRIVATE KEY-----", "LS0tLS1CRUdJTi"];
+/// The flags with addresses that a log or a member list shows.
+const ADDRESSES: [&str; 3] = ["endpoints", "advertise-client-url", "metrics-addr"];
 
 /// Checks the values of a command's flags. Its other arguments are data, which may be anything.
 pub(super) fn refuse_misplaced(found: &Found<'_>, matches: &ArgMatches) -> Result<(), ExitError> {
@@ -15,12 +16,12 @@ pub(super) fn refuse_misplaced(found: &Found<'_>, matches: &ArgMatches) -> Resul
         for value in matches.try_get_raw(arg.get_id().as_str()).ok().flatten().into_iter().flatten()
         {
             let value = value.to_string_lossy();
-            if KEY_SIGNS.iter().any(|sign| value.contains(sign)) {
+            if has_key(&value) {
                 return Err(ExitError::new(format!(
                     "--{flag} holds a key or a certificate itself: save that in a PEM file, and name the file"
                 )));
             }
-            if flag == "endpoints" {
+            if ADDRESSES.contains(&flag) {
                 value.split(',').try_for_each(refuse_credentials)?;
             }
         }

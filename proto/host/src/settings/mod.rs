@@ -4,6 +4,7 @@ pub mod dns_srv;
 pub mod duration;
 pub mod endpoint;
 mod error;
+pub mod keys;
 pub mod moment;
 pub mod size;
 pub mod values;

@@ -30,8 +30,9 @@ pub struct JwtOptions {
 }
 
 impl TokenOptions {
+    /// No error quotes the value or a path in it, since an HMAC secret may stand in the place of its file's name.
     pub(super) fn of(flag: FlagText<'_>) -> Result<TokenOptions, SettingError> {
-        TokenOptions::parse(flag.text()).map_err(|why| flag.invalid(why))
+        TokenOptions::parse(flag.text()).map_err(|why| flag.refused(why))
     }
 
     /// The files of the keys.
@@ -83,9 +84,12 @@ impl JwtOptions {
     }
 
     fn read_keys(&self) -> Result<Keys, String> {
-        let read = |path: &String| std::fs::read(path).map_err(|error| format!("{path}: {error}"));
-        let public = self.public_file.as_ref().map(read).transpose()?;
-        let private = self.private_file.as_ref().map(read).transpose()?;
+        let read = |option: &str, path: &Option<String>| {
+            let key = path.as_ref().map(std::fs::read).transpose();
+            key.map_err(|error| format!("{option} must name a file that can be read: {error}"))
+        };
+        let public = read("pub-key", &self.public_file)?;
+        let private = read("priv-key", &self.private_file)?;
         Keys::new(&self.method, public.as_deref(), private.as_deref(), self.ttl)
     }
 }
@@ -143,7 +147,10 @@ pub(super) fn tokens(options: &Options) -> Result<TokenKind, SettingError> {
         TokenOptions::Simple => Ok(TokenKind::Simple),
         TokenOptions::Signed(jwt) => match jwt.read_keys() {
             Ok(keys) => Ok(TokenKind::Signed(Arc::new(keys))),
-            Err(why) => Err(options.written.invalid(flag!("auth-token"), &why)),
+            Err(why) => {
+                let place = options.written.place(flag!("auth-token"));
+                Err(SettingError::new(format!("{place}: {why}")))
+            }
         },
     }
 }

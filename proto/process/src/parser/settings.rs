@@ -245,7 +245,7 @@ impl Settings {
             |why| SettingError::new(format!("{}: {why}", self.place_in(flag.name, &source)));
         if has_private_key(&text) {
             return Err(refusal(
-                "the value is a private key: keep that in a file, and name the file",
+                "the value is a key or a certificate itself: keep that in a file, and name the file",
             ));
         }
         if value.to_str().is_none() && flag.kind != Kind::Path {
@@ -356,9 +356,11 @@ impl Settings {
                 _ => continue,
             };
             if !self.is_default(flag) {
+                // A URL may have a password.
+                let text = self.text(name);
+                let shown = if text.contains('@') { "" } else { &format!(" {text:?}") };
                 return Err(SettingError::new(format!(
-                    "--{name} {:?} is not supported: {why}; leave the flag out",
-                    self.text(name)
+                    "--{name}{shown} is not supported: {why}; leave the flag out"
                 )));
             }
         }

@@ -118,7 +118,8 @@ pub fn login(options: &Options) -> Result<Option<(String, SecretString)>, Settin
     let mut content = Vec::new();
     File::open(path)
         .and_then(|file| file.take(PASSWORD_FILE_MAX).read_to_end(&mut content))
-        .map_err(|error| format!("--shadow-password-file: {path:?}: {error}"))?;
+        // Without the path, since the password itself may stand there.
+        .map_err(|error| format!("--shadow-password-file: {error}"))?;
     let text = decode(&content).exact();
     let text = text.map_err(|error| format!("--shadow-password-file: {path:?}: {error}"))?;
     let password = text.trim_end_matches(['\r', '\n']);

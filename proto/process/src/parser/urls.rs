@@ -2,13 +2,16 @@
 
 use super::flags::FlagText;
 use keel_host::settings::SettingError;
+use keel_host::settings::endpoint::refuse_credentials;
 use keel_machine::listen_address::listen_address;
 use keel_server::config::Listen;
 use keel_wire::messages::urls::{list, normalize_url, split_host_port};
 
 /// URLs at which others reach this member.
 pub(super) fn advertised(flag: FlagText<'_>) -> Result<Vec<String>, SettingError> {
-    let urls = list(&without_fragments(flag.text())).map_err(|why| flag.refused(why))?;
+    let text = without_fragments(flag.text());
+    refuse_passwords(flag, text.split(','))?;
+    let urls = list(&text).map_err(|why| flag.refused(why))?;
     match urls.iter().find(|url| split_host_port(url).0.is_empty()) {
         Some(url) => Err(flag.refused(format!("unexpected empty host ({url})"))),
         None => Ok(urls),
@@ -17,8 +20,10 @@ pub(super) fn advertised(flag: FlagText<'_>) -> Result<Vec<String>, SettingError
 
 /// URLs to listen on, each once.
 pub(super) fn listened(flag: FlagText<'_>) -> Result<Vec<Listen>, SettingError> {
+    let urls = without_fragments(flag.text());
+    refuse_passwords(flag, urls.split(','))?;
     let mut all = Vec::new();
-    for text in without_fragments(flag.text()).split(',').filter(|_| !flag.text().is_empty()) {
+    for text in urls.split(',').filter(|_| !flag.text().is_empty()) {
         if text.trim().is_empty() {
             return Err(flag.refused("the list has an empty item: fill it, or remove its comma"));
         }
@@ -33,7 +38,21 @@ pub(super) fn listened(flag: FlagText<'_>) -> Result<Vec<Listen>, SettingError> 
 
 /// Members as `name=url`, or none.
 pub(super) fn members(flag: FlagText<'_>) -> Result<Option<String>, SettingError> {
-    Ok(flag.plain::<Option<String>>()?.map(|members| without_fragments(&members)))
+    let Some(members) = flag.plain::<Option<String>>()? else { return Ok(None) };
+    let members = without_fragments(&members);
+    let urls =
+        members.split(',').map(|member| member.split_once('=').map_or(member, |(_, url)| url));
+    refuse_passwords(flag, urls)?;
+    Ok(Some(members))
+}
+
+/// etcd takes a user and a password in a URL, logs them, and gives them to whoever lists the members. This comes before
+/// any other check, whose message would quote the URL.
+fn refuse_passwords<'a>(
+    flag: FlagText<'_>,
+    mut urls: impl Iterator<Item = &'a str>,
+) -> Result<(), SettingError> {
+    urls.try_for_each(refuse_credentials).map_err(|why| flag.refused(why))
 }
 
 /// systemd leaves a comment behind a quoted value in the variable. To etcd that is a URL's fragment, and does no harm.
@@ -48,6 +67,7 @@ fn without_fragments(list: &str) -> String {
 
 /// URLs of other members, or none.
 pub(super) fn optional(flag: FlagText<'_>) -> Result<Vec<String>, SettingError> {
+    refuse_passwords(flag, flag.text().split(','))?;
     match flag.text().trim() {
         "" => Ok(Vec::new()),
         text => list(text).map_err(|why| flag.invalid(why)),
@@ -56,6 +76,7 @@ pub(super) fn optional(flag: FlagText<'_>) -> Result<Vec<String>, SettingError> 
 
 /// Origins of web pages, `*`, or none.
 pub(super) fn origins(flag: FlagText<'_>) -> Result<Vec<String>, SettingError> {
+    refuse_passwords(flag, flag.text().split(','))?;
     match flag.text() {
         "" => Ok(Vec::new()),
         "*" => Ok(vec![String::from("*")]),

@@ -2,6 +2,7 @@
 
 use super::flags::{Flag, Kind};
 use keel_host::settings::duration::parse_with_days;
+use keel_host::settings::keys::has_key;
 use keel_host::settings::size;
 use keel_host::settings::values::{boolean, duration, integer, unsigned};
 
@@ -73,8 +74,7 @@ pub(super) fn switch(word: &str) -> Option<bool> {
 /// Whether a text contains a private key. Messages show the paths of files, so a key in the place of its path must be
 /// refused before them.
 pub(super) fn has_private_key(text: &str) -> bool {
-    let text = text.to_ascii_uppercase();
-    ["PRIVATE KEY-----", "AGE-SECRET-KEY-"].iter().any(|mark| text.contains(mark))
+    has_key(text) || text.to_ascii_uppercase().contains("AGE-SECRET-KEY-")
 }
 
 /// Whether a text names nothing, as when the variables of a template were unset.

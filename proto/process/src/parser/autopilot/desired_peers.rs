@@ -50,6 +50,9 @@ impl DesiredPeers {
     }
 
     fn parse(text: &str, size: Option<usize>) -> Result<DesiredPeers, String> {
+        if text.contains('@') {
+            return Err(String::from("a URL must have no user or password: the status shows it"));
+        }
         let items: Vec<_> = text.split(',').map(str::trim).filter(|it| !it.is_empty()).collect();
         let size_of = |form| size.ok_or_else(|| format!("{form} requires --autopilot-size"));
         let is_srv = |item: &str| item.to_ascii_lowercase().starts_with("srv+");
@@ -78,9 +81,6 @@ fn checked(texts: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Vec<Strin
         let url = normalize_url(text.as_ref())?;
         if split_host_port(&url).0.is_empty() {
             return Err(format!("unexpected empty host ({url})"));
-        }
-        if url.contains('@') {
-            return Err(String::from("a URL must have no user or password: the status shows it"));
         }
         if urls.contains(&url) {
             return Err(format!("{url} is named twice"));

@@ -303,6 +303,8 @@ fn a_variable_is_refused_only_if_it_nearly_names_a_protection() {
                 "ETCD_ROOT_PASSWORD=a ETCD_ROOT_PASSWORD_FILE=/a ETCD_ARCHIVE_BASE_URL=a ETCD_CA=a",
                 "",
             ),
+            // Bitnami's image copies such variables into the file.
+            (&format!("ETCD_CFG_PEER_TRUSTED_CA_FILE=a {PEER_FILE}  trusted-ca-file: a"), ""),
             ("ETCD_DISCOVERY_PORT=tcp://a:1 ETCD_DISCOVERY_URL=http://a:1", ""),
             ("ETCD_DATADIR=/a --data-dir=/a", ""),
             ("ETCD_PEER_CERT_AUTH=false ETCD_CA_FILE= ETCD_CLIENT_CERT=/a", ""),
@@ -339,6 +341,32 @@ fn a_file_must_not_overrule_a_protection_that_it_lacks() {
                 "ETCD_NAME=a ETCD_DATA_DIR=/a ETCD_CLIENT_CERT_AUTH=false --log-level=warn file: ",
                 "",
             ),
+        ],
+    );
+}
+
+#[test]
+fn a_secret_in_a_value_is_refused_and_not_shown() {
+    for setting in [
+        "--advertise-client-urls=http://ann:secret@a:1",
+        "--initial-advertise-peer-urls=http://a:1,http://ann:secret@a",
+        "--initial-cluster=default=http://ann:secret@localhost:2380",
+        "--listen-metrics-urls=http://ann:secret@127.0.0.1:1",
+        "--self-repair-from=http://ann:secret,@a:1",
+        "--cors=http://ann:secret@a:1",
+        "--autopilot-peers=srv+http://ann:secret@a.invalid --autopilot-size=3",
+        "--discovery-proxy=http://ann:secret@a:1",
+        "--auth-token=jwt,sign-method=HS256,priv-key=secret==",
+    ] {
+        let line = verdict(setting, Member::Begun);
+        assert!(!line.is_empty() && !line.contains("secret"), "{setting} gives {line:?}");
+    }
+    check(
+        Member::New,
+        &[
+            ("--name=a@b --initial-cluster=a@b=http://localhost:2380", ""),
+            ("--advertise-client-urls=unix:///run/etcd@a/socket", ""),
+            ("ETCD_ADVERTISE_CLIENT_URLS=http://a:1#ask-ann@a.test", ""),
         ],
     );
 }

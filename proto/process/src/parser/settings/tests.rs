@@ -71,6 +71,8 @@ fn a_key_in_the_place_of_its_file_is_not_shown() {
     for variable in [
         ("ETCD_KEY_FILE", "-----BEGIN EC PRIVATE KEY-----\nsecret"),
         ("ETCD_AUTH_TOKEN", "jwt,priv-key=-----BEGIN PRIVATE KEY-----secret"),
+        ("ETCD_KEY_FILE", "LS0tLS1CRUdJTiBQsecret"),
+        ("ETCD_AUTH_TOKEN", "jwt,priv-key=MIIEvQIBADANsecret"),
         ("ETCD_ARCHIVE_IDENTITY", "AGE-SECRET-KEY-1secret"),
     ] {
         let line = read(&[], &[variable]).expect_err(variable.0).line;
