@@ -185,6 +185,28 @@ fn credentials_that_expire_are_renewed() {
 }
 
 #[test]
+fn a_variable_that_cannot_be_used_stops_a_server_and_its_check() {
+    let dir = temp_dir();
+    files::write(dir.path().join("bundle"), "no certificate");
+    let store = MockStore::start(|_| response("403 Forbidden", "", ""));
+    let etcd = Tool::ours("etcd").in_dir(dir.path()).env_clear().envs(&store.variables());
+    let flags = "--archive-url=s3://b/a --listen-peer-urls=unix://peer:0 \
+                 --listen-client-urls=unix://client:0 --advertise-client-urls=unix://client:0";
+    let (check, start) = (&format!("check-flags {flags}"), flags);
+    for (name, value, why) in [
+        ("AWS_CA_BUNDLE", "bundle", "AWS_CA_BUNDLE: bundle: the file contains no certificate"),
+        ("AWS_TIMEOUT", "1year", "AWS_TIMEOUT is not a duration"),
+    ] {
+        etcd.clone().env(name, value).run(check).says(1, why);
+        etcd.clone().env(name, value).run(start).says(1, why);
+    }
+    // The chart's preflight has none of the members' files.
+    let lacking = etcd.env("AWS_CA_BUNDLE", "none").env("AWS_TIMEOUT", "1d");
+    lacking.ok(check);
+    lacking.run(start).says(1, "AWS_CA_BUNDLE: open none: no such file");
+}
+
+#[test]
 fn a_missing_right_to_read_is_named() {
     let dir = temp_dir();
     let store = MockStore::start(|_| response("403 Forbidden", "", ""));

@@ -8,7 +8,7 @@ use keel_server::archive::ArchiveWriter;
 use keel_server::config::StartupLine;
 use keel_storage::ArchiveStore;
 use keel_storage::encryption::Recipients;
-use keel_storage::object_storage::StorageUrl;
+use keel_storage::object_storage::{self, StorageUrl};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,27 +65,26 @@ pub(super) fn open(options: &Options) -> Result<Option<Arc<dyn ArchiveWriter>>, 
         .map_err(|failure| SettingError::new(format!("--archive-url: {failure}")))?
         .with_compression(options.archive_compression);
     if let Some(list) = options.archive_recipients.clone()? {
-        store = store.with_recipients(read_recipients(&list)?);
+        let recipients = Recipients::parse(&list);
+        store = store
+            .with_recipients(recipients.map_err(|why| format!("--archive-recipients: {why}"))?);
     }
     let (interval, retention) = (options.archive_interval, options.archive_retention);
     Ok(Some(Arc::new(ObjectArchive { store, interval, retention })))
 }
 
-/// Reads the recipients, unless one of their files does not open.
-pub(super) fn check_recipients(
-    options: &Options,
-    opens: impl Fn(&Path) -> bool,
-) -> Result<(), SettingError> {
-    let Some(list) = options.archive_recipients.clone()? else { return Ok(()) };
-    let mut files = list.split(',').map(str::trim).filter(|item| !item.starts_with("age1"));
-    if files.all(|file| opens(Path::new(file))) {
-        read_recipients(&list)?;
-    }
-    Ok(())
+/// Refuses the variables of the store that [`open`] would, except that credentials and files may be missing.
+pub(super) fn check_variables(options: &Options) -> Result<(), SettingError> {
+    let Some(url) = &options.archive_url else { return Ok(()) };
+    object_storage::check_variables(url, &public_servers())
+        .map_err(|failure| SettingError::new(format!("--archive-url: {failure}")))
 }
 
-fn read_recipients(list: &str) -> Result<Recipients, SettingError> {
-    Recipients::parse(list).map_err(|why| SettingError::new(format!("--archive-recipients: {why}")))
+/// The files among the recipients.
+pub(super) fn recipient_files(options: &Options) -> impl Iterator<Item = &Path> {
+    let items =
+        options.archive_recipients.iter().flatten().flat_map(|list| list.split([',', '\n']));
+    items.map(str::trim).filter(|item| !item.starts_with("age1")).map(Path::new)
 }
 
 /// Says whether the archive is encrypted, if there is one.

@@ -1,5 +1,7 @@
 //! From the flags' values to the server's configuration, with etcd's checks.
 
+mod check_files;
+
 use super::compaction::{self, auto_compaction};
 use super::discovery::{self, has_begun};
 use super::flags::{FlagText, Options};
@@ -13,7 +15,6 @@ use keel_core::limits::{LEADER_PRIORITY_DEFAULT, LEADER_PRIORITY_MAX};
 use keel_core::members::Cluster;
 use keel_core::storage::planner::FileOptions;
 use keel_host::settings::SettingError;
-use keel_host::tls::authorities;
 use keel_server::api::{Access, CLUSTER_VERSION};
 use keel_server::config::{
     Config, CorruptionChecks, InitialMembership, Limits, QUOTA_DEFAULT, RecorderConfig,
@@ -23,8 +24,6 @@ use keel_server::telemetry::spans::{RATE_MAX, Tracing};
 use keel_server::telemetry::timing::SlowThresholds;
 use keel_wire::messages::initial_cluster::{InitialCluster, member_id};
 use serde_json::Value;
-use std::fs::File;
-use std::path::Path;
 use std::time::Duration;
 
 /// Minimum size of a recording, in bytes.
@@ -92,32 +91,6 @@ impl CheckedConfig {
         let mut config = self.with_files()?;
         self.tls.prepare(&self.options, &mut config)?;
         Ok(config)
-    }
-
-    /// Refuses the keys, certificates and passwords that a start would, as far as their files can be opened here.
-    pub fn check_files(&self) -> Result<(), SettingError> {
-        let options = &self.options;
-        let opens = |path: &Path| File::open(path).is_ok();
-        if self.tls.files().all(opens) {
-            self.tls.read_once(&self.config)?;
-        }
-        let bundles = [&options.trusted_ca_file, &options.peer_trusted_ca_file];
-        for path in bundles.into_iter().flatten().filter(|path| opens(path)) {
-            authorities(path)?;
-        }
-        archive::check_recipients(options, opens)?;
-        if options.auth_token.files().all(opens) {
-            authentication::tokens(options)?;
-        }
-        if let Some(path) =
-            options.autopilot_root_password_file.as_deref().filter(|path| opens(path))
-        {
-            autopilot::root_password::read(path)?;
-        }
-        if options.shadow_password_file.as_deref().is_some_and(opens) && shadow::is_on(options)? {
-            shadow::login(options)?;
-        }
-        Ok(())
     }
 
     /// What a health check needs to reach the server.
@@ -478,48 +451,6 @@ mod tests {
         ] {
             let args: Vec<_> = line.split(' ').chain(["--data-dir=/nowhere/data"]).collect();
             assert!(CheckedConfig::of(&Settings::of_line(&args)).is_err(), "{line}");
-        }
-    }
-
-    #[test]
-    fn a_check_refuses_a_file_that_is_there_and_of_no_use() {
-        let file = tempfile::NamedTempFile::new().expect("there is room");
-        std::fs::write(&file, b"f\xfcr").expect("there is room");
-        for line in [
-            "--peer-trusted-ca-file=@",
-            "--peer-trusted-ca-file=@ --peer-cert-file=/none --peer-key-file=/none",
-            "--archive-url=file:///a --archive-recipients=@",
-            "--listen-metrics-urls=https://127.0.0.1:1 --cert-file=@ --key-file=@",
-            "--auth-token=jwt,priv-key=@,sign-method=RS256",
-            "--autopilot-peers=http://a:1,http://b:1 --autopilot-root-password-file=@",
-            "--shadow-of=a:1 --shadow-password-file=@",
-        ] {
-            let args = line.replace('@', &file.path().to_string_lossy());
-            let checked = CheckedConfig::of(&Settings::of_line(&Vec::from_iter(args.split(' '))));
-            assert!(checked.expect(line).check_files().is_err(), "{line}");
-        }
-    }
-
-    #[test]
-    fn a_check_needs_no_file_and_makes_none() {
-        let dir = tempfile::tempdir().expect("there is room");
-        for line in [
-            "--auto-tls --listen-metrics-urls=https://127.0.0.1:1 --peer-auto-tls --wal-dir=@/wal --recorder-dir=@/recorder",
-            "--log-outputs=@/log --audit-log-level=all --audit-log-outputs=@/audit",
-            "--listen-peer-urls=https://127.0.0.1:1 --peer-cert-file=@/cert --peer-key-file=@/key",
-            "--auth-token=jwt,priv-key=@/key,sign-method=RS256",
-            "--archive-url=az://container/etcd --archive-recipients=@/keys",
-            "--autopilot-peers=srv+http://a.invalid --autopilot-size=3 --archive-url=file://@/archive \
-             --autopilot-root-password-file=@/password --archive-identity=@/identity",
-            "--shadow-of=https://a.invalid:1 --shadow-cacert=@/ca --shadow-password-file=@/password",
-            "--discovery-srv=a.invalid",
-            "--log-rotation-config-json={ --distributed-tracing-sampling-rate=-1 --self-signed-cert-validity=0",
-        ] {
-            let args =
-                format!("{line} --data-dir=@/data").replace('@', &dir.path().to_string_lossy());
-            let checked = CheckedConfig::of(&Settings::of_line(&Vec::from_iter(args.split(' '))));
-            assert_eq!(checked.and_then(|checked| checked.check_files()), Ok(()), "{line}");
-            assert_eq!(dir.path().read_dir().expect("it is there").count(), 0, "{line}");
         }
     }
 }

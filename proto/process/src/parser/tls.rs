@@ -54,9 +54,9 @@ impl PortsTls {
         }
     }
 
-    /// The files of all ports, also those of certificates that the server would make.
-    pub(super) fn files(&self) -> impl Iterator<Item = &Path> {
-        [&self.clients, &self.peers].into_iter().flat_map(TlsFiles::paths)
+    /// The files of all ports but those of CAs, also of certificates that the server would make.
+    pub(super) fn own_files(&self) -> impl Iterator<Item = &Path> {
+        [&self.clients, &self.peers].into_iter().flat_map(TlsFiles::own_files)
     }
 
     /// For a health check of this server. It accepts any certificate, since it knows the port.

@@ -13,6 +13,7 @@ use hyper_timeout::TimeoutConnector;
 use hyper_util::client::legacy::{self, Client};
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use jiff::SpanRelativeTo;
 use jiff::fmt::friendly::SpanParser;
 use keel_host::net;
 use keel_host::tls::{Connector, Stream, go_error_text};
@@ -100,9 +101,11 @@ impl StoreConnector {
         options: &ClientOptions,
         key: ClientConfigKey,
     ) -> object_store::Result<Option<Duration>> {
-        let value = options.get_config_value(&key);
-        let parsed =
-            value.map(|value| SpanParser::new().parse_unsigned_duration(value)).transpose();
+        let parse = |value: String| {
+            let span = SpanParser::new().parse_span(value)?;
+            Duration::try_from(span.to_duration(SpanRelativeTo::days_are_24_hours())?)
+        };
+        let parsed = options.get_config_value(&key).map(parse).transpose();
         parsed.map_err(|_| self.invalid(&key, "is not a duration such as 30s"))
     }
 

@@ -26,7 +26,7 @@ pub use listing::ObjectListing;
 pub use objects::{Download, StoredObject, Upload};
 pub use url::{Provider, StorageUrl};
 
-use cloud::open_bucket;
+use cloud::{check_bucket, open_bucket};
 use keel_host::Failure;
 use keel_host::tls::Connector;
 use object_store::ObjectStore;
@@ -57,6 +57,18 @@ pub fn open(url: &str, tls: &Connector) -> Result<(Arc<dyn ObjectStore>, Path), 
             let path = Path::parse(&key).map_err(|error| Failure::new(error.to_string()))?;
             Ok((open_bucket(provider, &bucket, tls, &[])?, path))
         }
+    }
+}
+
+/// Judges the variables of a store as [`open`] does, but passes if credentials or files are missing.
+///
+/// # Errors
+///
+/// What is wrong with the URL or a variable.
+pub fn check_variables(url: &str, tls: &Connector) -> Result<(), Failure> {
+    match StorageUrl::parse(url)? {
+        StorageUrl::File(_) => Ok(()),
+        StorageUrl::Object { provider, bucket, .. } => check_bucket(provider, &bucket, tls),
     }
 }
 

@@ -121,10 +121,15 @@ impl TlsFiles {
         })
     }
 
-    /// All files.
-    pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
+    /// All files but that of the CAs.
+    pub(super) fn own_files(&self) -> impl Iterator<Item = &Path> {
         let pairs = self.pair.iter().chain(&self.shown).flat_map(|pair| [&pair.cert, &pair.key]);
-        pairs.chain(&self.authorities).chain(&self.revoked).map(PathBuf::as_path)
+        pairs.chain(&self.revoked).map(PathBuf::as_path)
+    }
+
+    /// Whether a start has yet to make the certificate.
+    pub(super) fn is_unmade(&self) -> bool {
+        self.own_years.is_some() && !self.own_files().all(Path::exists)
     }
 
     /// Whether clients are asked for certificates: a CA file is enough for that, as in etcd.

@@ -39,7 +39,7 @@ impl PortsTls {
     /// that there are contents to keep if a file is half replaced at that moment.
     pub(in crate::parser) fn read_once(&self, config: &Config) -> io::Result<()> {
         let PortsTls { clients, peers, .. } = self;
-        if config.listeners().any(|(_, listen)| listen.is_secure()) {
+        if !clients.is_unmade() && config.listeners().any(|(_, listen)| listen.is_secure()) {
             for server in config.tls.clients.iter().chain(&config.tls.metrics) {
                 server.config(None)?;
             }
@@ -50,7 +50,7 @@ impl PortsTls {
                 client.check().ok();
             }
         }
-        if let Some(server) = &config.tls.peers {
+        if let Some(server) = config.tls.peers.as_ref().filter(|_| !peers.is_unmade()) {
             server.config(None)?;
         }
         match &config.tls.to_peers {
