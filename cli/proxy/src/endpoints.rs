@@ -56,9 +56,26 @@ impl Endpoint {
 }
 
 impl EndpointFlags {
-    /// The endpoints that the command line names.
-    pub(super) fn given(&self) -> &[String] {
-        &self.endpoints
+    /// The endpoints if they are known without DNS, or else none.
+    ///
+    /// # Errors
+    ///
+    /// The flag names only empty ones.
+    pub(super) fn known(&self) -> Result<Vec<Endpoint>, ExitError> {
+        match (self.discovery_srv.is_empty(), self.endpoints.is_empty()) {
+            (true, true) => Ok(vec![Endpoint::plain(DEFAULT_ENDPOINT)]),
+            (true, false) => self.written(),
+            (false, _) => Ok(Vec::new()),
+        }
+    }
+
+    /// The endpoints that the command line names, at least one.
+    fn written(&self) -> Result<Vec<Endpoint>, ExitError> {
+        let urls = self.endpoints.iter().map(|url| url.trim()).filter(|url| !url.is_empty());
+        match Vec::from_iter(urls.map(Endpoint::plain)) {
+            found if found.is_empty() => Err(ExitError::new("no endpoints found")),
+            found => Ok(found),
+        }
     }
 
     /// Whether the certificates of discovered endpoints are verified.
@@ -77,21 +94,11 @@ impl EndpointFlags {
         authorities: Option<&str>,
         logger: &Logger,
     ) -> Result<Vec<Endpoint>, ExitError> {
-        let mut found = Vec::new();
-        if !self.discovery_srv.is_empty() {
-            found = self.of_domain(authorities, logger).await?;
-        } else if self.endpoints.is_empty() {
-            found.push(Endpoint::plain(DEFAULT_ENDPOINT));
+        if self.discovery_srv.is_empty() {
+            return self.known();
         }
-        if found.is_empty() {
-            let written = self.endpoints.iter().map(|endpoint| endpoint.trim());
-            let written = written.filter(|endpoint| !endpoint.is_empty());
-            found = written.map(Endpoint::plain).collect();
-        }
-        if found.is_empty() {
-            return Err(ExitError::new("no endpoints found"));
-        }
-        Ok(found)
+        let found = self.of_domain(authorities, logger).await?;
+        if found.is_empty() { self.written() } else { Ok(found) }
     }
 
     async fn of_domain(

@@ -4,6 +4,7 @@
 use super::endpoints::{Endpoint, EndpointFlags, PATIENCE, unbound, unreached};
 use clap::Args;
 use keel_host::net::{lookup_host, resolve_listener};
+use keel_host::tls::authorities;
 use keel_host::{Logger, go_duration};
 use keel_machine::connect::connect;
 use keel_machine::init_daemon::InitDaemon;
@@ -42,7 +43,7 @@ pub(super) struct Gateway {
 }
 
 impl Gateway {
-    /// Refuses a flag that cannot act.
+    /// The refusals of a start that need no network.
     pub(super) fn check(&self) -> Result<(), ExitError> {
         if !self.trusted_ca_file.is_empty() && !self.named.verifies_discovery() {
             return Err(ExitError::new(
@@ -50,7 +51,13 @@ impl Gateway {
                  --insecure-discovery: leave it out, and let the members check their clients",
             ));
         }
-        Ok(())
+        if !self.trusted_ca_file.is_empty() {
+            authorities(self.trusted_ca_file.as_ref())?;
+        }
+        for endpoint in self.named.known()? {
+            GatewayTarget::of(&endpoint)?;
+        }
+        host_and_port(&self.listen_addr).map(drop)
     }
 
     /// Forwards connections until it is dropped.
@@ -222,9 +229,7 @@ impl GatewayTargets {
 
 /// Rejects endpoints that are this gateway itself.
 async fn refuse_circles(listen: &str, targets: &[GatewayTarget]) -> Result<(), ExitError> {
-    let (host, Some(port)) = split_host_port(listen) else {
-        return Err(ExitError::new(format!("failed to validate listen address: {listen}")));
-    };
+    let (host, port) = host_and_port(listen)?;
     let own = lookup_host(host).await;
     let own = own.map_err(|_| ExitError::new(format!("failed to resolve listen host: {host}")))?;
     for target in targets.iter().filter(|target| socket_path(&target.place).is_none()) {
@@ -243,6 +248,13 @@ async fn refuse_circles(listen: &str, targets: &[GatewayTarget]) -> Result<(), E
         }
     }
     Ok(())
+}
+
+fn host_and_port(listen: &str) -> Result<(&str, &str), ExitError> {
+    match split_host_port(listen) {
+        (host, Some(port)) => Ok((host, port)),
+        _ => Err(ExitError::new(format!("failed to validate listen address: {listen}"))),
+    }
 }
 
 #[cfg(test)]

@@ -19,6 +19,12 @@ fn flags_that_make_no_sense_are_refused() {
             "SRV or endpoint (127.0.0.1:23790->127.0.0.1:23790) should not resolve to the gateway \
              listen addr (127.0.0.1:23790)",
         ),
+        ("gateway start --listen-addr=localhost", "failed to validate listen address: localhost"),
+        ("grpc-proxy start --endpoints=,", "no endpoints found"),
+        (
+            "grpc-proxy start --endpoints=htps://127.0.0.1:1",
+            "htps://127.0.0.1:1: the scheme \"htps\" is not supported: use http or https",
+        ),
         ("grpc-proxy start --resolver-prefix=a", "invalid resolver-ttl 0"),
         ("grpc-proxy start --resolver-ttl=9", "invalid resolver-prefix \"\""),
         (
@@ -51,6 +57,10 @@ fn flags_that_make_no_sense_are_refused() {
         let output = Tool::ours("etcd").run(words);
         assert_eq!(output.stderr.lines().last(), Some(line), "{words}");
         assert_eq!(output.status.code(), Some(1), "{words}");
+        // Only a start resolves names and binds its port.
+        if !line.contains("resolve to") && !line.contains("bind") {
+            Tool::ours("etcd").run(&format!("check-flags {words}")).says(1, line);
+        }
     }
 }
 

@@ -75,11 +75,6 @@ impl GrpcProxy {
         if !self.metrics_addr.is_empty() {
             let target = target(&self.metrics_addr);
             let (secure, place) = target.unwrap_or((false, self.metrics_addr.as_str().into()));
-            if secure && server.is_none() {
-                return Err(ExitError::new(format!(
-                    "cannot listen on TLS for {place}: KeyFile and CertFile are not presented"
-                )));
-            }
             let address = resolved(&place).await?;
             let service = ProxyService { proxy: Rc::clone(&proxy), serves_grpc: false };
             self.listen(&address, server.filter(|_| secure), service, &logger).await?;
@@ -103,17 +98,23 @@ impl GrpcProxy {
         Ok(())
     }
 
-    /// The refusals of [`run`](GrpcProxy::run) that need no network. It makes no certificate.
+    /// The refusals of a start that need no network. It makes no certificate.
     pub(crate) fn check_with_files(&self) -> Result<(), ExitError> {
         self.check()?;
         self.suites()?;
-        if [&self.cert_file, &self.key_file, &self.trusted_ca_file]
-            .iter()
-            .any(|file| !file.is_empty())
-        {
-            self.server()?;
+        let has_tls = match self.makes_certificate() {
+            true => self.validity_years().map(|_| true)?,
+            false => self.server()?.is_some(),
+        };
+        if let Some((true, place)) = target(&self.metrics_addr).filter(|_| !has_tls) {
+            return Err(ExitError::new(format!(
+                "cannot listen on TLS for {place}: KeyFile and CertFile are not presented"
+            )));
         }
-        self.check_endpoints(self.named.given(), &self.secure()?)
+        client_memory(self.client_memory_bytes, REQUEST_MAX).map_err(ExitError::new)?;
+        some(&self.advertise_client_url).map(|url| self.to_itself(url, has_tls)).transpose()?;
+        let urls = Vec::from_iter(self.named.known()?.into_iter().map(|endpoint| endpoint.url));
+        self.check_endpoints(&urls, &self.secure()?)
     }
 
     fn remark(&self, logger: &Logger) {
@@ -162,13 +163,11 @@ impl GrpcProxy {
         Ok(TlsSettings::of(flags)?)
     }
 
-    /// Refuses an endpoint in plaintext beside the files for TLS.
+    /// Refuses an endpoint that is invalid, or in plaintext beside the files for TLS.
     fn check_endpoints(&self, urls: &[String], tls: &TlsSettings) -> Result<(), ExitError> {
-        if self.cert.is_empty() && self.cacert.is_empty() {
-            return Ok(());
-        }
+        let has_files = !self.cert.is_empty() || !self.cacert.is_empty();
         for url in urls {
-            if tls.address(url)?.tls.is_none() {
+            if tls.address(url)?.tls.is_none() && has_files {
                 return Err(ExitError::new(format!(
                     "the endpoint {url} has no TLS, so --cacert and --cert cannot protect it: \
                      use https://, or leave them out"
@@ -202,7 +201,7 @@ impl GrpcProxy {
             (some(&self.cert_file), some(&self.key_file), some(&self.trusted_ca_file));
         let pair = match (cert, key) {
             (Some(cert), Some(key)) => CertifiedPair { cert: cert.into(), key: key.into() },
-            (None, None) if authorities.is_none() && self.auto_tls => self.own_pair()?,
+            _ if self.makes_certificate() => self.own_pair()?,
             (None, None) if authorities.is_none() => return Ok(None),
             (cert, key) => {
                 let (cert, key) = (cert.unwrap_or_default(), key.unwrap_or_default());
@@ -223,12 +222,22 @@ impl GrpcProxy {
         Ok(Some(Arc::new(server)))
     }
 
-    fn own_pair(&self) -> Result<CertifiedPair, ExitError> {
-        let years = u32::try_from(self.self_signed_cert_validity).unwrap_or(u32::MAX);
-        if years == 0 {
-            let why = "selfSignedCertValidity is invalid,it should be greater than 0";
-            return Err(ExitError::new(why));
+    fn makes_certificate(&self) -> bool {
+        let files = [&self.cert_file, &self.key_file, &self.trusted_ca_file];
+        self.auto_tls && files.iter().all(|file| file.is_empty())
+    }
+
+    fn validity_years(&self) -> Result<u32, ExitError> {
+        match self.self_signed_cert_validity {
+            0 => {
+                Err(ExitError::new("selfSignedCertValidity is invalid,it should be greater than 0"))
+            }
+            years => Ok(u32::try_from(years).unwrap_or(u32::MAX)),
         }
+    }
+
+    fn own_pair(&self) -> Result<CertifiedPair, ExitError> {
+        let years = self.validity_years()?;
         let (dir, host) = (
             Path::new(&self.data_dir).join("fixtures/proxy"),
             split_host_port(&self.listen_addr).0,
