@@ -76,7 +76,7 @@ impl LeaderClient {
     ///
     /// # Errors
     ///
-    /// As those of [`LeaderClient::request_page`].
+    /// As those of `request_page`.
     pub async fn renew(&self, lease: i64) -> Result<LeaderResponse, Refusal> {
         self.put(LeaderRequest::Renew(lease)).await
     }
@@ -85,7 +85,7 @@ impl LeaderClient {
     ///
     /// # Errors
     ///
-    /// As those of [`LeaderClient::request_page`].
+    /// As those of `request_page`.
     pub async fn promote(
         &self,
         learner: NodeId,

@@ -167,7 +167,7 @@ impl<H: Host> PeerLinks<H> {
     }
 
     /// Follows the membership: connects to new members, and keeps removed ones until
-    /// [`drop_removed_peers`](PeerLinks::drop_removed_peers).
+    /// `drop_removed_peers`.
     pub fn follow(&mut self, cluster: &Cluster) {
         let me = self.me.member;
         let mut wanted: BTreeMap<NodeId, Vec<String>> =
