@@ -4,8 +4,8 @@
 use keel_core::node::recording::{RecordedEvent, Replay};
 use keel_core::{Input, Mark, Output};
 use keel_load::http2::{Conn, ConnectionEvent};
-use keel_sim::picture::{Incident, IncidentOptions};
-use keel_sim::recording::{
+use keel_sim::internal::picture::{Incident, IncidentOptions};
+use keel_sim::internal::recording::{
     Recording, ReplayEnd, ReplayObserver, ReplayedMember, Until, locate, replay_recording,
 };
 use keel_testing::calls::{Rpc, ask, sized_put_request};

@@ -349,7 +349,7 @@ fn nothing_that_is_planted_ships() {
             continue;
         }
         // Naming a mutant is harmless, and so is asking for one: in a release the answer is no.
-        let is_harmless = |name| ["Mutant", "Mutation", "is_active"].contains(&name);
+        let is_harmless = |name| ["Mutant", "is_active"].contains(&name);
         let uses = lines_with(&source.shipped, "mutant::");
         for (at, line) in uses.filter(|(_, line)| !names_after(line, "mutant::").all(is_harmless)) {
             complaints.push(format!("{}:{at}: {}", source.path, line.trim()));
@@ -425,7 +425,7 @@ fn the_modules_of_a_member_import_one_way() {
 
 /// The rooms of the simulator, in the same way.
 const ROOMS: [&str; 9] =
-    ["language", "machine", "run", "judge", "clients", "drivers", "search", "page", "compat"];
+    ["language", "machine", "run", "judge", "clients", "drivers", "search", "page", "internal"];
 
 /// Each import names a room, and no re-export. A driver imports no other driver.
 #[test]

@@ -19,7 +19,7 @@ use core::sync::atomic::{AtomicU8, Ordering::Relaxed};
 #[cfg(debug_assertions)]
 macro_rules! mutant {
     ($name:ident) => {
-        $crate::mutant::is_active($crate::mutant::Mutation::$name)
+        $crate::mutant::is_active($crate::mutant::Mutant::$name)
     };
 }
 
@@ -37,7 +37,7 @@ static ACTIVE: AtomicU8 = AtomicU8::new(0);
 /// Whether a mutant is active. It is public because `proto` and the simulator's driver have
 /// mutants, too.
 #[must_use]
-pub fn is_active(mutant: Mutation) -> bool {
+pub fn is_active(mutant: Mutant) -> bool {
     #[cfg(debug_assertions)]
     return ACTIVE.load(Relaxed) == mutant as u8 + 1;
     #[cfg(not(debug_assertions))]
@@ -48,7 +48,7 @@ pub fn is_active(mutant: Mutation) -> bool {
 }
 
 /// Activates a mutant in the whole process, or none. Returns whether this build contains mutants.
-pub fn activate(mutant: Option<Mutation>) -> bool {
+pub fn activate(mutant: Option<Mutant>) -> bool {
     #[cfg(debug_assertions)]
     ACTIVE.store(mutant.map_or(0, |mutant| mutant as u8 + 1), Relaxed);
     #[cfg(not(debug_assertions))]
@@ -56,67 +56,29 @@ pub fn activate(mutant: Option<Mutation>) -> bool {
     cfg!(debug_assertions)
 }
 
-macro_rules! mutant_enum {
-    ($(#[$meta:meta])* $type:ident { $($name:ident: $what:literal,)* }) => {
-        $(#[$meta])*
+macro_rules! mutants {
+    ($($name:ident: $what:literal,)*) => {
+        /// A mutant, named after the bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[repr(u8)]
-        pub enum $type {
+        pub enum Mutant {
             $(#[doc = $what] $name,)*
         }
 
-        impl $type {
+        impl Mutant {
             /// All mutants.
-            pub const ALL: &'static [$type] = &[$($type::$name),*];
+            pub const ALL: &'static [Mutant] = &[$(Mutant::$name),*];
 
             /// A sentence that describes the bug.
             #[must_use]
             pub fn what(self) -> &'static str {
                 match self {
-                    $($type::$name => $what,)*
+                    $(Mutant::$name => $what,)*
                 }
             }
         }
     };
 }
-
-macro_rules! mutants {
-    ($($released:ident: $was:literal,)* ; $($name:ident: $what:literal,)*) => {
-        mutant_enum! {
-            /// A mutant, named after the bug.
-            #[non_exhaustive]
-            Mutation { $($released: $was,)* $($name: $what,)* }
-        }
-
-        mod compat {
-            use super::Mutation;
-
-            mutant_enum! {
-                /// A mutant of version 0.2.0. Its successor is [`Mutation`].
-                Mutant { $($released: $was,)* }
-            }
-
-            impl From<Mutant> for Mutation {
-                fn from(mutant: Mutant) -> Mutation {
-                    Mutation::ALL[mutant as usize]
-                }
-            }
-
-            /// See [`is_active`](super::is_active).
-            #[must_use]
-            pub fn is_armed(mutant: Mutant) -> bool {
-                super::is_active(mutant.into())
-            }
-
-            /// See [`activate`](super::activate).
-            pub fn arm(mutant: Option<Mutant>) -> bool {
-                super::activate(mutant.map(Mutation::from))
-            }
-        }
-    };
-}
-
-pub use compat::{Mutant, arm, is_armed};
 
 mutants! {
     Canary: "Every response is sent twice. If the first seed misses that, the checks do not run.",
@@ -291,8 +253,6 @@ mutants! {
     SurvivorArchivesNothing: "Without a leader, no member archives what is committed.",
     FullFollowerIsSilent: "A follower that ignores appends does not repeat a lost acknowledgement.",
     OldTermFillsFollower: "A follower that is full of an older term's uncommitted entries ignores the entry that would commit them.",
-
-    ; // `Mutant` ends here.
 
     // Checksums.
     CopiesUnverified: "A chunk is copied without a look at its checksum, and gets a new one.",

@@ -4,7 +4,7 @@
 
 #![no_main]
 
-use keel_sim::decoders::{ALL, Decoder, pass_checksums};
+use keel_sim::internal::decoders::{ALL, Decoder, pass_checksums};
 use libfuzzer_sys::fuzz_target;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use std::path::Path;

@@ -1,32 +1,45 @@
-//! The simulator: whole clusters in one process, under the faults of a [`Scenario`]. A person writes that, or a seed
-//! draws it.
+//! Runs whole keel clusters in one process and on simulated time, under the faults of a [`Scenario`].
 //!
-//! The source has nine rooms, each of which imports only those above it:
+//! ```
+//! use keel_sim::Scenario;
 //!
-//! | room | its job |
+//! let scenario = Scenario::parse(
+//!     "at 3s cut leader from others
+//!      at 7s heal
+//!      expect gap <= 5s",
+//! )?;
+//! let report = scenario.run();
+//! assert_eq!(report.violation, None);
+//! println!("{}", report.availability);
+//! # Ok::<(), keel_sim::scenario::ScenarioError>(())
+//! ```
+//!
+//! The members are the production server. Only their network, disks, clocks and randomness are simulated, so the same
+//! scenario gives the same run, bit for bit.
+//!
+//! | to | use |
 //! |---|---|
-//! | `language` | a scenario from text to data and back; which driver can do which line |
-//! | `machine` | disks, links, clocks, randomness, and the faults in force |
-//! | `run` | what a run leaves: history, timeline, digest, report |
-//! | `judge` | invariants, figures, and the verdict |
-//! | `clients` | what clients ask, and when |
-//! | `drivers` | what a scenario runs on; no driver imports another |
-//! | `search` | seeds and their guards, shrinking, mutants, fuzzing |
-//! | `page` | a run or a recording as a picture |
-//! | `compat` | released paths and types |
+//! | write a scenario | [`Scenario::parse`]; the command `keel-sim reference` prints the language |
+//! | read one from a file, or change its parts | the module [`scenario`] |
+//! | run it | [`Scenario::run`] |
+//! | run your own code as a client of its cluster | [`Scenario::run_application`], which gives it a [`SimulatedCluster`] |
+//! | learn what went wrong, and what clients saw | the [`Report`], with its [`Violation`] and its [`Availability`] |
+//! | draw faults from a seed, and reduce those of a failure | [`Scenario::random`], [`Scenario::shrink`] |
+//! | look at a simulation of [`keel_turmoil`] in a browser | [`picture::turmoil_page`] |
 //!
-//! There are four drivers. The *walk* is the level `core`, and the fastest: the core's nodes on a message bus, driven
-//! as a runtime drives them, on disks that tear writes and lose what was not synced. Only it checks the invariants of
-//! logs and disks. The *world* runs the production servers, and replaces only the network, the disk, the clock and
-//! the seed. It is also the level `autopilot`, which has invariants of its own, since the ids of clusters and members
-//! change there. `turmoil_net` runs the servers on turmoil's network, and `real` runs processes of keel and etcd;
-//! these two judge from outside.
-//!
-//! A simulation has one thread and separate streams of randomness, so the same scenario gives the same trace, bit for
-//! bit.
+//! If you have a turmoil simulation of your own, add members to it with [`keel_turmoil`] instead.
 
+// The source has these rooms, each of which imports only those above it:
+//
+//   language   a scenario from text to data and back; which driver can do which line
+//   machine    disks, links, clocks, randomness, and the faults in force
+//   run        what a run leaves: history, timeline, digest, report
+//   judge      invariants, figures, and the verdict
+//   clients    what clients ask, and when
+//   drivers    what a scenario runs on; no driver imports another
+//   search     seeds and their guards, shrinking, mutants, fuzzing
+//   page       a run or a recording as a picture
 mod clients;
-mod compat;
 mod drivers;
 mod judge;
 mod language;
@@ -36,19 +49,24 @@ mod run;
 mod search;
 
 #[doc(hidden)]
-pub use compat::paths::turmoil_net;
-pub use compat::paths::{
-    coverage, explore, invariants, mutants, nemesis, picture, plan, scenario, shrink, walk, world,
-};
-pub use compat::{Plan, Verdict, run, run_filmed, walk, walk_filmed, walk_recorded, world};
-#[doc(hidden)]
-pub use drivers::real;
+pub mod internal;
+
 pub use drivers::world::application::SimulatedCluster;
-pub use judge::ways;
 pub use language::Scenario;
-pub use machine::{device, etcd_device, random};
-pub use page::recording;
-pub use run::{Availability, Report, Violation, history};
-pub use search::decoders;
-#[doc(hidden)]
-pub use search::{effects, known_failures};
+pub use run::{Availability, Coverage, Report, Violation};
+
+/// The parts of a [`Scenario`], and its file.
+///
+/// A scenario is complete: knobs that it does not name have their defaults, and the seed only determines what the
+/// knobs leave open. So save the scenario of a failure, and not its seed, which draws another one in the next version.
+pub mod scenario {
+    pub use crate::language::{
+        Action, CoveragePoint, Expect, Hosts, Knobs, Level, Objective, Platform, Rights,
+        ScenarioError, ScenarioFile, Share, Size, Target,
+    };
+}
+
+/// A simulation as a web page.
+pub mod picture {
+    pub use crate::page::picture::turmoil_page;
+}

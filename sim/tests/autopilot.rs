@@ -1,8 +1,7 @@
 //! Whole servers with the autopilot. `runs.rs` has the scenarios and seeds.
 
 use keel_sim::Scenario;
-use keel_sim::plan::Plan;
-use keel_sim::world::world_twice;
+use keel_sim::internal::run_twice;
 
 /// No invariant forbids two clusters after a recovery, since they may be cut off from each other.
 #[test]
@@ -102,9 +101,10 @@ fn an_empty_log_runs_only_as_the_member_that_has_joined_with_it() {
 }
 
 #[test]
-fn equal_plans_give_equal_runs() {
-    let text = "level autopilot\ntick 50ms\nthink 500ms\nrun 6s\nat 0s trip n1 5\nat 0s start all\n\
-                at 1s start all\nat 5s move n2\nat 5s forget n3\nat 5s start all\n";
-    let (plan, _) = Plan::parse(text).expect("it is a plan");
-    assert_eq!(world_twice(&plan, None).violation, None);
+fn equal_scenarios_give_equal_runs() {
+    let text = "level autopilot; miniature 1; may-lose-writes 1; tick 50ms; think 500ms; run 6s; \
+                at 0s power-off n1 at-disk-operation 5; at 0s start all; at 1s start all; \
+                at 5s change-address n2; at 5s wipe-disk n3; at 5s start all";
+    let scenario = Scenario::parse(&text.replace("; ", "\n")).expect("it is valid");
+    assert_eq!(run_twice(&scenario, None).violation, None);
 }

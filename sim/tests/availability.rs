@@ -1,7 +1,7 @@
 //! Availability in the simulator: elections, the known failures, and gray faults.
 
 use keel_sim::Scenario;
-use keel_sim::known_failures::KnownFailure;
+use keel_sim::internal::known_failures::KnownFailure;
 use keel_sim::scenario::ScenarioFile;
 use std::collections::BTreeMap;
 use std::fs;

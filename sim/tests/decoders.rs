@@ -1,8 +1,8 @@
 //! Feeds every decoder with valid inputs, with changed ones, and with those that broke it before.
 //! `cargo fuzzer` does the same for longer, guided by coverage.
 
-use keel_sim::decoders::{ALL, Decoder, changed, pass_checksums};
-use keel_sim::random::Random;
+use keel_sim::internal::decoders::{ALL, Decoder, changed, pass_checksums};
+use keel_sim::internal::random::Random;
 use std::fs;
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};

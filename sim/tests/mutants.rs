@@ -1,16 +1,16 @@
 //! The search for mutants, and its command line. `runs.rs` has a test for each mutant.
 #![cfg(debug_assertions)]
 
-use keel_core::mutant::Mutation;
-use keel_sim::mutants::{FAST, detect, why_harmless};
+use keel_core::mutant::Mutant;
+use keel_sim::internal::mutants::{FAST, detect, why_harmless};
 use std::fs;
 use std::process::{Command, Output};
 
 /// The only test here that activates a mutant in this process: it affects all threads.
 #[test]
 fn a_search_leaves_no_mutant_active_and_finds_no_harmless_one() {
-    assert!(detect(Mutation::Canary, 1..100).caught.is_some());
-    let sound = Mutation::ALL.iter().find(|mutant| why_harmless(**mutant).is_some());
+    assert!(detect(Mutant::Canary, 1..100).caught.is_some());
+    let sound = Mutant::ALL.iter().find(|mutant| why_harmless(**mutant).is_some());
     let hunt = detect(*sound.expect("one of them is sound"), 1..4);
     assert_eq!((hunt.caught, hunt.tried), (None, 3));
 }
@@ -82,8 +82,8 @@ fn what_fails_is_saved_and_replayed_and_made_small() {
 
 #[test]
 fn there_are_enough_and_few_are_sound() {
-    let sound = Mutation::ALL.iter().filter(|mutant| why_harmless(**mutant).is_some()).count();
-    let hunted = Mutation::ALL.len() - sound;
+    let sound = Mutant::ALL.iter().filter(|mutant| why_harmless(**mutant).is_some()).count();
+    let hunted = Mutant::ALL.len() - sound;
     assert!(hunted >= 45 && sound <= 7, "{hunted} are hunted, and {sound} are sound");
-    assert!(FAST.iter().all(|mutant| why_harmless((*mutant).into()).is_none()));
+    assert!(FAST.iter().all(|mutant| why_harmless(*mutant).is_none()));
 }

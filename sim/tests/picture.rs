@@ -1,20 +1,18 @@
 //! What the page of a run says. `cli/tests/console/runs.rs` looks at it in a browser.
 
-use keel_sim::picture::ScenarioPage;
-use keel_sim::plan::Plan;
-use keel_sim::scenario::Scenario;
-use keel_sim::walk::{Delivery, Role, Timeline};
-use keel_sim::{Verdict, picture, turmoil_net, walk, walk_filmed};
+use keel_sim::internal::picture::{self, ScenarioPage};
+use keel_sim::internal::{Delivery, Role, Timeline, turmoil_net};
+use keel_sim::{Report, Scenario};
 use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
 
 const CUT: &str = include_str!("../scenarios/leader_cut_off.txt");
 
-fn filmed(text: &str) -> (Plan, Verdict, Timeline) {
-    let (plan, _) = Plan::parse(text).expect("it is a plan");
-    let (verdict, timeline) = walk_filmed(&plan);
-    (plan, verdict, timeline)
+fn filmed(text: &str) -> (Scenario, Report, Timeline) {
+    let scenario = Scenario::parse(text).expect("it is a scenario");
+    let (report, timeline) = scenario.run_with_timeline();
+    (scenario, report, timeline)
 }
 
 fn facts(page: &str) -> Value {
@@ -24,8 +22,7 @@ fn facts(page: &str) -> Value {
 }
 
 fn simulated(text: &str) -> Value {
-    let scenario = Scenario::parse(text).expect("it is a scenario");
-    let (report, timeline) = scenario.run_with_timeline();
+    let (scenario, report, timeline) = filmed(text);
     facts(&picture::page(&scenario, &report, &timeline))
 }
 
@@ -59,20 +56,21 @@ fn traced(text: &str, more: &[&str]) -> String {
 
 #[test]
 fn who_is_filmed_behaves_as_who_is_not() {
-    let (plan, verdict, _) = filmed(CUT);
-    let plain = walk(&plan);
-    assert_eq!((verdict.trace, verdict.events), (plain.trace, plain.events));
-    assert_eq!(verdict.event_log, plain.event_log);
+    let (scenario, report, _) = filmed(CUT);
+    let plain = scenario.run();
+    assert_eq!((report.trace, report.events), (plain.trace, plain.events));
+    assert_eq!(report.event_log, plain.event_log);
 }
 
 #[test]
 fn a_film_shows_terms_messages_and_what_was_asked() {
-    let (plan, _, timeline) = filmed(CUT);
+    let (scenario, _, timeline) = filmed(CUT);
     let leads = timeline.member_states.iter().filter(|stand| stand.role == Role::Leads);
     let terms: std::collections::BTreeSet<u64> = leads.map(|stand| stand.term).collect();
     assert!(terms.len() >= 2, "the leader that was cut off, and the one behind it: {terms:?}");
     let stands = |at: u64| {
-        let mut roles = vec![Role::Down; usize::try_from(plan.knobs.members).expect("it is small")];
+        let mut roles =
+            vec![Role::Down; usize::try_from(scenario.knobs.members).expect("it is small")];
         for stand in timeline.member_states.iter().filter(|stand| stand.at.0 <= at * 1_000_000_000)
         {
             roles[stand.member] = stand.role;
@@ -92,8 +90,8 @@ fn a_film_shows_terms_messages_and_what_was_asked() {
 #[test]
 fn a_page_is_one_file_with_every_call_and_message_of_a_short_run() {
     let why = "# Why: </script> would end it.\n#\n";
-    let (plan, verdict, timeline) = filmed(&format!("{why}{CUT}"));
-    let page = picture::html(&plan, &verdict, &timeline);
+    let (scenario, report, timeline) = filmed(&format!("{why}{CUT}"));
+    let page = picture::page(&scenario, &report, &timeline);
     for reference in ["src=", "href=", "@import", "url("] {
         assert!(!page.contains(reference), "{reference} reaches outside");
     }

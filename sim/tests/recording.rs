@@ -6,11 +6,13 @@ use keel_core::node::recording::{
 };
 use keel_core::node::{AutoCompaction, Boot, Config};
 use keel_core::{Input, Instant, Node, NodeId, Resources, Ticket};
-use keel_sim::nemesis::draw;
-use keel_sim::picture::{Incident, IncidentOptions};
-use keel_sim::plan::Level;
-use keel_sim::recording::{Recording, ReplayEnd, ReplayedMember, Until, replay_recording};
-use keel_sim::walk_recorded;
+use keel_sim::Scenario;
+use keel_sim::internal::picture::{Incident, IncidentOptions};
+use keel_sim::internal::recording::{
+    Recording, ReplayEnd, ReplayedMember, Until, replay_recording,
+};
+use keel_sim::internal::{ProcessRecording, run_recorded};
+use keel_sim::scenario::Level;
 use keel_wire::messages::bootstrap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -24,8 +26,8 @@ fn every_life_replays_to_the_same_digests_from_each_of_its_states() {
     let (mut lives, mut states, mut digests) = (0, 0, 0);
     for seed in 1..45 {
         let relived = thread::spawn(move || {
-            let (_, tapes) = walk_recorded(&draw(Level::Core, seed));
-            let states: usize = tapes.iter().map(keel_sim::walk::ProcessRecording::states).sum();
+            let (_, tapes) = run_recorded(&Scenario::random(Level::Core, seed));
+            let states: usize = tapes.iter().map(ProcessRecording::states).sum();
             let digests: Result<Vec<u64>, String> =
                 tapes.iter().map(|tape| tape.replay_all()).collect();
             (tapes.len(), states, digests.map(|digests| digests.iter().sum::<u64>()))
@@ -292,7 +294,7 @@ fn a_difference_from_another_core_of_this_package_version_is_no_divergence() {
 fn result_or_error(dir: &Path) -> String {
     let recording = Recording::open(dir).expect("there is one");
     match replay_recording(&recording, Until::default(), &mut ()) {
-        Ok(member) => keel_sim::recording::result_text(&member),
+        Ok(member) => keel_sim::internal::recording::result_text(&member),
         Err(why) => why,
     }
 }

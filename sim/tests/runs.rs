@@ -3,12 +3,13 @@
 //! Without that flag only a sample runs. `.ci/suites` runs the others.
 //! `REWRITE=1` updates the events in the scenarios of the core; read the difference before you commit it.
 
-use keel_sim::coverage::CoveragePoint;
-use keel_sim::explore::explore;
-use keel_sim::mutants::{FAST, Mutation, guards, why_harmless};
-use keel_sim::picture::ScenarioPage;
-use keel_sim::scenario::{Expect, Level, Platform, ScenarioFile};
-use keel_sim::{Scenario, turmoil_net};
+use keel_core::mutant::Mutant;
+use keel_sim::Scenario;
+use keel_sim::internal::explore::explore;
+use keel_sim::internal::mutants::{FAST, guards, why_harmless};
+use keel_sim::internal::picture::ScenarioPage;
+use keel_sim::internal::{turmoil_net, turmoil_scenario};
+use keel_sim::scenario::{CoveragePoint, Expect, Level, Platform, ScenarioFile};
 use libtest_mimic::{Arguments, Failed, Trial};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -35,7 +36,7 @@ const SEEDS: [(&str, u64, u64, SeedCheck); 8] = [
     ("world", 6, 1, |seed| is_clean(Level::World, seed)),
     ("twins", 24, 1, |nth| is_clean(Level::World, 8 * nth - 1)),
     ("holders", 12, 1, |nth| is_clean(Level::World, 16 * nth - 2)),
-    ("turmoil", 12, 1, |seed| passes_on_turmoil(&turmoil_net::random_scenario(seed))),
+    ("turmoil", 12, 1, |seed| passes_on_turmoil(&turmoil_scenario(seed))),
     ("autopilot", 40, 1, |seed| is_clean(Level::Autopilot, seed)),
     ("archive", 20, 2, archive_holds_what_the_cluster_had),
     ("shadow", 5, 1, members_may_join_as_shadows),
@@ -61,22 +62,22 @@ const TURMOIL_SAMPLE: u64 = 24;
 const MUTANT_SAMPLE: u64 = 8;
 
 /// Mutants that no scenario guards against, and that only a long search finds. CI leaves them out.
-const RARE: &[Mutation] = &[
-    Mutation::SpeaksInUndurableTerm,
-    Mutation::RemovedVote,
-    Mutation::FoundsWithoutAnswers,
-    Mutation::ReadsBeforeFirstCommit,
-    Mutation::JoinsReadRound,
-    Mutation::InstallsAtPoll,
-    Mutation::LearnerLimitOfToday,
-    Mutation::ReplayRaisesNoSpace,
-    Mutation::CheckpointUndoesRenewal,
-    Mutation::PageCacheTrusted,
-    Mutation::OneSlot,
-    Mutation::EtcdLogUnsynced,
-    Mutation::CheckTrustsCheckpoint,
-    Mutation::SweepDeletesStrangers,
-    Mutation::RelayAnswersReads,
+const RARE: &[Mutant] = &[
+    Mutant::SpeaksInUndurableTerm,
+    Mutant::RemovedVote,
+    Mutant::FoundsWithoutAnswers,
+    Mutant::ReadsBeforeFirstCommit,
+    Mutant::JoinsReadRound,
+    Mutant::InstallsAtPoll,
+    Mutant::LearnerLimitOfToday,
+    Mutant::ReplayRaisesNoSpace,
+    Mutant::CheckpointUndoesRenewal,
+    Mutant::PageCacheTrusted,
+    Mutant::OneSlot,
+    Mutant::EtcdLogUnsynced,
+    Mutant::CheckTrustsCheckpoint,
+    Mutant::SweepDeletesStrangers,
+    Mutant::RelayAnswersReads,
 ];
 
 fn main() -> ExitCode {
@@ -101,7 +102,7 @@ fn main() -> ExitCode {
         let trial = Trial::test(format!("check::{name}"), move || sequences_pass(flags));
         trials.push(trial.with_ignored_flag(true));
     }
-    let harmful = Mutation::ALL.iter().filter(|it| why_harmless(**it).is_none());
+    let harmful = Mutant::ALL.iter().filter(|it| why_harmless(**it).is_none());
     trials.extend(harmful.map(|&mutant| {
         let group = if RARE.contains(&mutant) { "rare_mutant" } else { "mutant" };
         let name = format!("{group}::{mutant:?}");
@@ -282,12 +283,12 @@ fn no_guard_is_rare() -> Verdict {
     rare.map_or(Ok(()), |guard| Err(format!("CI would not check {}", guard.name).into()))
 }
 
-fn is_fast(mutant: Mutation) -> bool {
-    FAST.iter().any(|it| Mutation::from(*it) == mutant)
+fn is_fast(mutant: Mutant) -> bool {
+    FAST.contains(&mutant)
 }
 
 /// In a process of its own, because a mutant is active on all threads.
-fn is_caught(mutant: Mutation) -> Verdict {
+fn is_caught(mutant: Mutant) -> Verdict {
     let mut simulator = Command::new(env!("CARGO_BIN_EXE_keel-sim"));
     simulator.args(["mutants", &format!("--only={mutant:?}")]);
     let output = simulator.args(is_fast(mutant).then_some("--seeds=99")).output()?;

@@ -1,8 +1,9 @@
 //! The simulator's own suite: determinism, and a power failure at each disk operation.
 
-use keel_sim::explore::explore;
+use keel_sim::Scenario;
+use keel_sim::internal::explore::explore;
+use keel_sim::internal::mutants;
 use keel_sim::scenario::Level;
-use keel_sim::{Scenario, mutants};
 use std::fs;
 use std::process::Command;
 
@@ -65,7 +66,8 @@ fn the_power_may_fail_at_any_operation_of_a_disk() {
         let plan = format!(
             "level core\nminiature 1\nseed {first}\nmembers 1\nclients 2\nthink 2ms\nkeys 5\nleases 0\ntick 10ms\n\
              checkpoint 4\nsegment 16384\nrun 500ms\n\
-             at 100ms trip n1 {first}\nat 300ms trip n1 {again}\nat 300ms start n1\n\
+             at 100ms power-off n1 at-disk-operation {first}\n\
+             at 300ms power-off n1 at-disk-operation {again}\nat 300ms start n1\n\
              at 400ms start n1\n"
         );
         let plan = Scenario::parse(&plan).expect("it is clear");

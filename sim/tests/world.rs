@@ -1,11 +1,9 @@
 //! Whole servers in the simulated world: determinism first, then the servers' behavior.
 
 use keel_core::raft::{Body, Message};
-use keel_sim::coverage::CoveragePoint;
-use keel_sim::plan::{Level, Plan};
-use keel_sim::walk::{Delivery, MessageContent, SentMessage};
-use keel_sim::world::{Leak, world_filmed, world_twice};
-use keel_sim::{Scenario, world};
+use keel_sim::Scenario;
+use keel_sim::internal::{Delivery, Leak, MessageContent, Role, SentMessage, run_twice};
+use keel_sim::scenario::CoveragePoint;
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
 use std::process::Command;
@@ -16,20 +14,18 @@ const PLAN: &str = "level world\nseed 7\nwatchers 2\nleases 100\ncheckpoint 20\n
                     segment 16384\nrun 6s\nat 2s cut leader from others\nat 2500ms compact\n\
                     at 3s heal\nat 4s kill leader\nat 4500ms power-off follower\nat 5s start all\n";
 
-fn plan(text: &str) -> Plan {
-    let (plan, _) = Plan::parse(text).expect("it is clear");
-    assert_eq!(plan.level, Level::World);
-    plan
+fn miniature(text: &str) -> Scenario {
+    Scenario::parse(&format!("level world\nminiature 1\n{text}")).expect(text)
 }
 
 /// Three servers form a cluster, serve gRPC, and have equal states at the end: the verdict includes
 /// the hashes of their whole histories.
 #[test]
 fn three_servers_serve_and_hold_the_same() {
-    let verdict = world(&plan("level world\nrun 3s\n"));
-    assert_eq!(verdict.violation, None, "{:#?}", verdict.event_log);
-    assert!(verdict.reached_points.times(CoveragePoint::Elected) > 0);
-    let outcome = verdict.event_log.iter().rev().nth(1).expect("it tells how much was asked");
+    let report = miniature("run 3s\n").run();
+    assert_eq!(report.violation, None, "{:#?}", report.event_log);
+    assert!(report.reached_points.times(CoveragePoint::Elected) > 0);
+    let outcome = report.event_log.iter().rev().nth(1).expect("it tells how much was asked");
     assert!(outcome.contains("operations") && !outcome.contains(" 0 of them"), "{outcome}");
 }
 
@@ -40,12 +36,12 @@ fn three_servers_serve_and_hold_the_same() {
 fn rollback_survives_a_power_failure_at_every_step() {
     for nth in 1..=48 {
         let text = format!(
-            "level world\nseed {nth}\nmembers 1\nclients 1\nwatchers 0\nway-back 1000\nrun 400ms\n\
-             at 0s trip n1 {nth}\nat 200ms start n1\n"
+            "seed {nth}\nmembers 1\nclients 1\nwatchers 0\nrollback 1000\nrun 400ms\n\
+             at 0s power-off n1 at-disk-operation {nth}\nat 200ms start n1\n"
         );
-        let verdict = world(&plan(&text));
-        assert_eq!(verdict.violation, None, "{:#?}", verdict.event_log);
-        assert!(verdict.reached_points.times(CoveragePoint::PowerLostAtWork) > 0, "{nth}");
+        let report = miniature(&text).run();
+        assert_eq!(report.violation, None, "{:#?}", report.event_log);
+        assert!(report.reached_points.times(CoveragePoint::PowerLostAtWork) > 0, "{nth}");
     }
 }
 
@@ -100,26 +96,26 @@ fn equal_plans_give_equal_bytes_in_two_processes() {
     assert!(first.contains("trace "), "{first}");
     assert_eq!(first, run());
     fs::remove_file(&path).expect("the file can be removed");
-    let here = world(&plan(PLAN));
+    let here = miniature(PLAN).run();
     assert!(first.contains(&format!("trace {:016x}", here.trace)), "another run went before it");
 }
 
 /// A server that reads the machine's date or entropy is detected: two runs of one plan differ.
 #[test]
 fn who_asks_the_machine_is_seen() {
-    let plan = plan("level world\nclients 1\nrun 2s\n");
-    assert_eq!(world_twice(&plan, None).violation, None);
+    let scenario = miniature("clients 1\nrun 2s\n");
+    assert_eq!(run_twice(&scenario, None).violation, None);
     for leak in [Leak::Date, Leak::Chance] {
-        let broken = world_twice(&plan, Some(leak)).violation.expect("they differ");
+        let broken = run_twice(&scenario, Some(leak)).violation.expect("they differ");
         assert_eq!(broken.invariant, "determinism", "{leak:?}");
     }
 }
 
 #[test]
 fn a_film_shows_who_leads_and_what_was_asked() {
-    let (verdict, film) = world_filmed(&plan("level world\nrun 2s\n"));
-    assert_eq!(verdict.violation, None);
-    assert!(film.member_states.iter().any(|stand| stand.role == keel_sim::walk::Role::Leads));
+    let (report, film) = miniature("run 2s\n").run_with_timeline();
+    assert_eq!(report.violation, None);
+    assert!(film.member_states.iter().any(|stand| stand.role == Role::Leads));
     let answered = film.operations.iter().filter(|one| one.end.is_some()).count();
     assert!(answered > 10 && film.reached.len() >= answered);
 }
@@ -127,9 +123,9 @@ fn a_film_shows_who_leads_and_what_was_asked() {
 /// Messages between members are decoded from their connections, which does not change the run.
 #[test]
 fn a_film_shows_what_members_say_and_what_is_lost_of_it() {
-    let plan = plan("level world\nrun 4s\nat 2s power-off follower\nat 3s start all\n");
-    let (verdict, film) = world_filmed(&plan);
-    assert_eq!((verdict.violation, verdict.trace), (None, world(&plan).trace));
+    let scenario = miniature("run 4s\nat 2s power-off follower\nat 3s start all\n");
+    let (report, film) = scenario.run_with_timeline();
+    assert_eq!((report.violation, report.trace), (None, scenario.run().trace));
     let appends = |sent: &&SentMessage| {
         matches!(&sent.what, MessageContent::Message(Message { body: Body::Append { .. }, .. }))
     };
@@ -146,9 +142,9 @@ fn a_film_shows_what_members_say_and_what_is_lost_of_it() {
 
 #[test]
 fn who_stands_still_is_overtaken() {
-    let elections = |text: &str| world(&plan(text)).reached_points.times(CoveragePoint::Elected);
-    assert_eq!(elections("level world\nrun 5s\n"), 1);
-    assert!(elections("level world\nrun 5s\nat 2s pause leader 2500ms\n") > 1);
+    let elections = |text: &str| miniature(text).run().reached_points.times(CoveragePoint::Elected);
+    assert_eq!(elections("run 5s\n"), 1);
+    assert!(elections("run 5s\nat 2s pause leader 2500ms\n") > 1);
 }
 
 /// A scenario with a light load, from statements that semicolons separate.

@@ -2,7 +2,7 @@
 
 use crate::browser::{self, Page};
 use keel_sim::Scenario;
-use keel_sim::picture::ScenarioPage;
+use keel_sim::internal::picture::ScenarioPage;
 use keel_testing::files::{self, temp_dir};
 use keel_testing::{block_on, cannot_run};
 

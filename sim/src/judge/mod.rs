@@ -1,6 +1,6 @@
 //! What decides about a run: the invariants, the figures of availability, and the scenario's expectations.
 
 pub(crate) mod availability;
-pub(crate) mod invariants;
+pub mod invariants;
 mod verdict;
-pub mod ways;
+pub(crate) mod ways;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 /// How one kind of action is written.
 pub(super) struct ActionSyntax {
-    /// The words, with `_` for each argument. The first spelling is printed, the others are aliases.
-    pub(super) spellings: &'static [&'static str],
+    /// The words, with `_` for each argument.
+    pub(super) spelling: &'static str,
     placeholders: &'static [&'static str],
     pub(super) drivers: Drivers,
     pub(super) description: &'static str,
@@ -21,7 +21,7 @@ pub(super) struct ActionSyntax {
 macro_rules! actions {
     ($(
         $(#[doc = $doc:literal])+
-        $name:ident $(($($argument:ident: $type:ty),+))? = $($spelling:literal)|+, on $on:expr;
+        $name:ident $(($($argument:ident: $type:ty),+))? = $spelling:literal, on $on:expr;
     )+) => {
         /// A fault, its end, or a command of an operator.
         #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,31 +31,23 @@ macro_rules! actions {
         }
 
         pub(super) const ACTIONS: &[ActionSyntax] = &[$(ActionSyntax {
-            spellings: &[$($spelling),+],
+            spelling: $spelling,
             placeholders: &[$($(<$type>::PLACEHOLDER),+)?],
             drivers: $on,
             description: concat!($($doc),+),
             build: |words| match words {
                 [$($($argument),+)?] => Ok(Action::$name $(($(Value::parse($argument)?),+))?),
-                _ => unreachable!("each spelling has all arguments"),
+                _ => unreachable!("a spelling has all arguments"),
             },
         }),+];
 
         impl Action {
-            pub(crate) fn spellings(&self) -> &'static [&'static str] {
-                match self { $(Action::$name { .. } => &[$($spelling),+],)+ }
+            pub(crate) fn spelling(&self) -> &'static str {
+                match self { $(Action::$name { .. } => $spelling,)+ }
             }
 
             pub(super) fn drivers(&self) -> Drivers {
                 match self { $(Action::$name { .. } => $on,)+ }
-            }
-
-            /// The action in one of its spellings.
-            pub(crate) fn spelled(&self, spelling: &str) -> String {
-                let arguments = match self {
-                    $(Action::$name $(($($argument),+))? => vec![$($($argument.text()),+)?],)+
-                };
-                fill_in(spelling, arguments.iter().map(String::as_str))
             }
 
             /// The members that it names, in the order of its arguments.
@@ -64,6 +56,15 @@ macro_rules! actions {
                     $(Action::$name $(($($argument),+))? => vec![$($($argument.target()),+)?],)+
                 };
                 arguments.into_iter().flatten()
+            }
+        }
+
+        impl fmt::Display for Action {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                let arguments = match self {
+                    $(Action::$name $(($($argument),+))? => vec![$($($argument.text()),+)?],)+
+                };
+                f.write_str(&fill_in(self.spelling(), arguments.iter().map(String::as_str)))
             }
         }
     };
@@ -90,12 +91,12 @@ actions! {
     /// End `throttle-cpu`.
     UnthrottleCpu(these: Target) = "unthrottle-cpu _", on LEVELS | REAL;
     /// Kill the next leader, this long after its election.
-    KillNextLeader(after: Duration) = "kill-next-leader _" | "strike _", on CORE | WORLD;
+    KillNextLeader(after: Duration) = "kill-next-leader _", on CORE | WORLD;
     /// Drop all packets between these members, in both directions.
     Cut(these: Target, those: Target) = "cut _ from _", on LEVELS | TURMOIL | REAL;
     /// Drop the packets from the first members to the second.
     CutOneWay(these: Target, those: Target) =
-        "cut-one-way _ to _" | "mute _ to _", on LEVELS | TURMOIL | REAL;
+        "cut-one-way _ to _", on LEVELS | TURMOIL | REAL;
     /// Lose this share of the packets between these members.
     LosePackets(these: Target, those: Target, share: Share) =
         "lose-packets _ and _ _", on LEVELS | REAL;
@@ -107,26 +108,26 @@ actions! {
     /// Delay the packets between these members by this time in each direction.
     Delay(these: Target, those: Target, time: Duration) = "delay _ and _ _", on LEVELS | REAL;
     /// Multiply the delay of all links of these members by this factor.
-    SlowLinks(these: Target, factor: u64) = "slow-links _ _" | "drag _ _", on CORE | WORLD;
+    SlowLinks(these: Target, factor: u64) = "slow-links _ _", on CORE | WORLD;
     /// Hold back the packets between these members until `release` or `heal`.
     Hold(these: Target, those: Target) = "hold _ from _", on LEVELS | TURMOIL | REAL;
     /// Deliver all packets that were held back.
     Release = "release", on CORE | WORLD | TURMOIL | REAL;
     /// Make these members unreachable for clients.
-    BlockClients(these: Target) = "block-clients _" | "hide _", on CORE | WORLD | TURMOIL | REAL;
+    BlockClients(these: Target) = "block-clients _", on CORE | WORLD | TURMOIL | REAL;
     /// Drop all packets from the next leader, this long after its election.
-    IsolateNextLeader(after: Duration) = "isolate-next-leader _" | "doom _", on CORE | WORLD;
+    IsolateNextLeader(after: Duration) = "isolate-next-leader _", on CORE | WORLD;
     /// Disconnect these members from peers and clients. Neither `heal` nor the end of the run
     /// undoes it.
     IsolateForever(these: Target) =
-        "isolate-forever _" | "abandon _", on CORE | WORLD | TURMOIL | REAL;
+        "isolate-forever _", on CORE | WORLD | TURMOIL | REAL;
     /// End the cuts, loss, limits and delays between these members.
     Reconnect(these: Target, those: Target) =
-        "reconnect _ and _" | "mend _ and _", on CORE | WORLD | TURMOIL | REAL;
+        "reconnect _ and _", on CORE | WORLD | TURMOIL | REAL;
     /// End all faults of the network.
     Heal = "heal", on EVERYWHERE;
     /// Add this time to each sync.
-    SlowDisk(these: Target, time: Duration) = "slow-disk _ _" | "slow _ _", on LEVELS | REAL;
+    SlowDisk(these: Target, time: Duration) = "slow-disk _ _", on LEVELS | REAL;
     /// Let no sync end until `fix-disk`.
     HangDisk(these: Target) = "hang-disk _", on LEVELS | REAL;
     /// Freeze the file system until `fix-disk`, as a backup does: every write waits.
@@ -136,42 +137,42 @@ actions! {
     /// Give the disk this size.
     LimitDisk(these: Target, size: Size) = "limit-disk _ _", on CORE | WORLD | REAL;
     /// Take all free space of the disk.
-    FillDisk(these: Target) = "fill-disk _" | "fill _", on CORE | WORLD | REAL;
+    FillDisk(these: Target) = "fill-disk _", on CORE | WORLD | REAL;
     /// End `fill-disk` and `limit-disk`. A member that has exited meanwhile needs a `start`.
-    FreeDisk(these: Target) = "free-disk _" | "free _", on CORE | WORLD | REAL;
+    FreeDisk(these: Target) = "free-disk _", on CORE | WORLD | REAL;
     /// Let all syncs fail until the member's next start.
-    FailDisk(these: Target) = "fail-disk _" | "break _", on CORE | WORLD | REAL;
+    FailDisk(these: Target) = "fail-disk _", on CORE | WORLD | REAL;
     /// Let the next write fail after its first half.
-    TearWrite(these: Target) = "tear-write _" | "short _", on CORE | WORLD;
+    TearWrite(these: Target) = "tear-write _", on CORE | WORLD;
     /// Cut the power during the n-th disk operation from now.
     PowerOffAt(these: Target, operation: u64) =
-        "power-off _ at-disk-operation _" | "trip _ _", on LEVELS;
+        "power-off _ at-disk-operation _", on LEVELS;
     /// Let syncs report success without writing anything.
-    IgnoreSyncs(these: Target) = "ignore-syncs _" | "lie _", on CORE | WORLD;
+    IgnoreSyncs(these: Target) = "ignore-syncs _", on CORE | WORLD;
     /// Flip a bit on the disk before the next start. The member then repairs itself from the others.
-    Corrupt(these: Target) = "corrupt _" | "rot _", on CORE | WORLD;
+    Corrupt(these: Target) = "corrupt _", on CORE | WORLD;
     /// Flip a bit on the disk at once.
-    CorruptNow(these: Target) = "corrupt-now _" | "spoil _", on CORE | WORLD;
+    CorruptNow(these: Target) = "corrupt-now _", on CORE | WORLD;
     /// Flip a bit in each state file on the device, while the page cache keeps the intact data.
     CorruptStateFiles(these: Target) = "corrupt-state-files _", on WORLD;
     /// Flip a bit in the next full chunk of keys that the member stores, also in the page cache.
     CorruptChunk(these: Target) = "corrupt-chunk _", on WORLD;
     /// Kill the process and empty its disk.
-    WipeDisk(these: Target) = "wipe-disk _" | "forget _", on LEVELS | PRIMITIVE | REAL;
+    WipeDisk(these: Target) = "wipe-disk _", on LEVELS | PRIMITIVE | REAL;
     /// Copy the disk, for `revert-disk`.
-    CopyDisk(these: Target) = "copy-disk _" | "keep _", on LEVELS | PRIMITIVE;
+    CopyDisk(these: Target) = "copy-disk _", on LEVELS | PRIMITIVE;
     /// Kill the process and replace its disk with its last `copy-disk`.
-    RevertDisk(these: Target) = "revert-disk _" | "revert _", on LEVELS | PRIMITIVE;
+    RevertDisk(these: Target) = "revert-disk _", on LEVELS | PRIMITIVE;
     /// Do `revert-disk` and `start`, once the cluster is at rest and has another voter.
     RevertDiskAtRest(this: Target) = "revert-disk-at-rest _", on AUTOPILOT;
     /// Let the clock run at this many thousandths of the normal speed: 500 to 1500.
-    ClockSpeed(these: Target, per_mille: u64) = "clock-speed _ _" | "drift _ _", on CORE | WORLD;
+    ClockSpeed(these: Target, per_mille: u64) = "clock-speed _ _", on CORE | WORLD;
     /// Set the date back. The monotonic clock does not change.
-    SetDateBack(these: Target, time: Duration) = "set-date-back _ _" | "set-back _ _", on WORLD;
+    SetDateBack(these: Target, time: Duration) = "set-date-back _ _", on WORLD;
     /// Set the date ahead.
-    SetDateAhead(these: Target, time: Duration) = "set-date-ahead _ _" | "set-ahead _ _", on WORLD;
+    SetDateAhead(these: Target, time: Duration) = "set-date-ahead _ _", on WORLD;
     /// Ask the leader to hand over to this member.
-    MoveLeader(to: Target) = "move-leader _" | "transfer _", on CORE | WORLD | PRIMITIVE | REAL;
+    MoveLeader(to: Target) = "move-leader _", on CORE | WORLD | PRIMITIVE | REAL;
     /// Compact at the newest revision.
     Compact = "compact", on CORE | WORLD | REAL;
     /// Defragment these members.
@@ -181,7 +182,7 @@ actions! {
     /// Add this spare member as a voter, and start it.
     Add(this: Target) = "add _", on CORE | WORLD | REAL;
     /// Add this spare member as a learner, and start it.
-    AddLearner(this: Target) = "add-learner _" | "teach _", on CORE | WORLD | REAL;
+    AddLearner(this: Target) = "add-learner _", on CORE | WORLD | REAL;
     /// Promote this learner.
     Promote(this: Target) = "promote _", on CORE | WORLD | PRIMITIVE | REAL;
     /// Remove this member.
@@ -192,7 +193,7 @@ actions! {
     /// with this action has authentication from its start, so it needs `clients 0`.
     Playbook = "run-playbook", on WORLD;
     /// Change a knob during the run.
-    Set(knob: String, value: String) = "set _ _" | "turn _ _", on CORE;
+    Set(knob: String, value: String) = "set _ _", on CORE;
     /// Begin a rollout to this number of members. It replaces one that is under way.
     Resize(members: u64) = "resize _", on AUTOPILOT;
     /// Go back to the size before the last `resize` or `roll-back`, as Helm does: the machines beyond it
@@ -205,12 +206,12 @@ actions! {
     /// Recover the cluster from the best survivor, if a status endpoint names one.
     Recover = "recover", on AUTOPILOT;
     /// Cut the power, and give the machine another address. DNS keeps the old one until `heal`.
-    ChangeAddress(these: Target) = "change-address _" | "move _", on AUTOPILOT;
+    ChangeAddress(these: Target) = "change-address _", on AUTOPILOT;
     /// Point the names of these members to an address that nobody has.
-    BreakDns(these: Target) = "break-dns _" | "unname _", on AUTOPILOT;
+    BreakDns(these: Target) = "break-dns _", on AUTOPILOT;
     /// Point the names of the first members to the address of the second.
     RedirectDns(these: Target, that: Target) =
-        "redirect-dns _ to _" | "misname _ as _", on AUTOPILOT | PRIMITIVE;
+        "redirect-dns _ to _", on AUTOPILOT | PRIMITIVE;
     /// Start a neighbour in place of the last one: another deployment of one member, with a key of its own,
     /// that shares the network and the archive's bucket.
     StartNeighbour = "start-neighbour", on AUTOPILOT;
@@ -302,12 +303,10 @@ impl Action {
     pub(super) fn parse(words: &[&str]) -> Result<Action, String> {
         let given = words.first().ok_or("an action must follow the time, as in `at 3s kill n1`")?;
         let mut usages = Vec::new();
-        for syntax in ACTIONS {
-            for spelling in syntax.spellings.iter().filter(|spelling| verb(spelling) == *given) {
-                match arguments(spelling, words) {
-                    Some(arguments) => return (syntax.build)(&arguments)?.checked(),
-                    None => usages.push(format!("`{}`", syntax.usage(spelling))),
-                }
+        for syntax in ACTIONS.iter().filter(|syntax| verb(syntax.spelling) == *given) {
+            match arguments(syntax.spelling, words) {
+                Some(arguments) => return (syntax.build)(&arguments)?.checked(),
+                None => usages.push(format!("`{}`", syntax.usage())),
             }
         }
         if usages.is_empty() {
@@ -317,12 +316,12 @@ impl Action {
     }
 
     pub(super) fn verbs() -> impl Iterator<Item = &'static str> {
-        ACTIONS.iter().map(|syntax| verb(syntax.spellings[0]))
+        ACTIONS.iter().map(|syntax| verb(syntax.spelling))
     }
 
     /// Its first word.
     pub(crate) fn verb(&self) -> &'static str {
-        verb(self.spellings()[0])
+        verb(self.spelling())
     }
 
     /// Whether it names a set where only one member has a meaning.
@@ -383,9 +382,9 @@ impl Action {
 }
 
 impl ActionSyntax {
-    /// A spelling with placeholders such as `MEMBERS`.
-    pub(super) fn usage(&self, spelling: &str) -> String {
-        fill_in(spelling, self.placeholders.iter().copied())
+    /// The spelling with placeholders such as `MEMBERS`.
+    pub(super) fn usage(&self) -> String {
+        fill_in(self.spelling, self.placeholders.iter().copied())
     }
 }
 
@@ -404,10 +403,4 @@ fn arguments<'a>(spelling: &str, words: &[&'a str]) -> Option<Vec<&'a str>> {
 fn fill_in<'a>(spelling: &'a str, mut arguments: impl Iterator<Item = &'a str>) -> String {
     let fill = |word| if word == "_" { arguments.next().unwrap_or(word) } else { word };
     spelling.split(' ').map(fill).collect::<Vec<_>>().join(" ")
-}
-
-impl fmt::Display for Action {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.spelled(self.spellings()[0]))
-    }
 }

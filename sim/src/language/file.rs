@@ -1,11 +1,8 @@
 //! Scenario files: a scenario and, optionally after a line of dashes, the exact events of its run.
 //! Only the level `core` compares them: each change of a whole server changes the transferred bytes,
 //! and with them every random number.
-//!
-//! A file with events and without a level is of version 0.5.0 or earlier. It keeps the defaults of that version, and
-//! its events are not compared, since each version has other ones.
 
-use super::{Platform, RELEASED_DEFAULTS, Scenario, ScenarioError};
+use super::{Platform, Scenario, ScenarioError};
 use keel_host::text::decode;
 use std::fs::File;
 use std::io::Read;
@@ -20,7 +17,7 @@ pub struct ScenarioFile {
     pub scenario: Scenario,
     pub(crate) script: String,
     pub(crate) events: Option<String>,
-    /// Whether the events are those of this version.
+    /// Whether the events are those of this seed.
     pub(crate) compares_events: bool,
 }
 
@@ -40,7 +37,7 @@ impl ScenarioFile {
         }
         let text = decode(&bytes).exact().map_err(|error| format!("{name}: {error}"))?;
         let dir = path.parent().unwrap_or(path);
-        let file = ScenarioFile::parse_in(dir, &[], &text, platform);
+        let file = ScenarioFile::parse_in(dir, &text, platform);
         let file = file.map_err(|error| format!("{name}: {error}"))?;
         // A failed `shrink >FILE` leaves such a file, which must not pass.
         if file.script.is_empty() {
@@ -53,22 +50,12 @@ impl ScenarioFile {
         text: &str,
         platform: Option<Platform>,
     ) -> Result<ScenarioFile, ScenarioError> {
-        ScenarioFile::parse_after(&[], text, platform)
-    }
-
-    /// Parses a text as if it began with the `implied` lines.
-    pub(crate) fn parse_after(
-        implied: &[&str],
-        text: &str,
-        platform: Option<Platform>,
-    ) -> Result<ScenarioFile, ScenarioError> {
-        ScenarioFile::parse_in(Path::new(""), implied, text, platform)
+        ScenarioFile::parse_in(Path::new(""), text, platform)
     }
 
     /// The paths in the text are relative to `dir`.
     fn parse_in(
         dir: &Path,
-        implied: &[&str],
         text: &str,
         platform: Option<Platform>,
     ) -> Result<ScenarioFile, ScenarioError> {
@@ -79,11 +66,7 @@ impl ScenarioFile {
             Some((script, events)) => (script, Some(events.to_owned())),
             None => (text.trim_end(), None),
         };
-        let is_level = |line: &str| line.trim_start().to_lowercase().starts_with("level");
-        let is_released = events.is_some() && !script.lines().any(is_level);
-        let is_simulated = platform != Some(Platform::Real);
-        let implied = if is_released && is_simulated { RELEASED_DEFAULTS } else { implied };
-        let scenario = Scenario::parse_script(dir, script, implied, platform)?;
+        let scenario = Scenario::parse_script(dir, script, platform)?;
         let is_statement = |line: &str| {
             line.starts_with("at ") || line.starts_with("expect ") || Scenario::is_statement(line)
         };
@@ -91,12 +74,7 @@ impl ScenarioFile {
             let why = String::from("only events follow `---`: move this line above it");
             return Err(ScenarioError { line: script.split('\n').count() + 2 + nth, why });
         }
-        Ok(ScenarioFile {
-            scenario,
-            script: script.to_owned(),
-            events,
-            compares_events: !is_released,
-        })
+        Ok(ScenarioFile { scenario, script: script.to_owned(), events, compares_events: true })
     }
 
     /// The same scenario with another seed, which has other events.

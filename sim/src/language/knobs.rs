@@ -16,8 +16,7 @@ const SLOW_BYTES_PER_SECOND: u64 = 4 << 20;
 
 /// How one knob is written.
 pub(crate) struct KnobSyntax {
-    /// Its name, and aliases.
-    pub(crate) names: &'static [&'static str],
+    pub(crate) name: &'static str,
     pub(super) drivers: Drivers,
     pub(super) description: &'static str,
     /// The least and the largest value, if it has limits.
@@ -29,7 +28,7 @@ pub(crate) struct KnobSyntax {
 macro_rules! knobs {
     ($(
         $(#[doc = $doc:literal])+
-        $($name:literal)|+, $field:ident: $type:ty as $written:ty = $default:expr,
+        $name:literal, $field:ident: $type:ty as $written:ty = $default:expr,
         $(in $range:expr,)? on $on:expr;
     )+) => {
         /// The parameters of a scenario. Shares are in thousandths, and sizes in bytes.
@@ -46,7 +45,7 @@ macro_rules! knobs {
         }
 
         pub(crate) const KNOBS: &[KnobSyntax] = &[$(KnobSyntax {
-            names: &[$($name),+],
+            name: $name,
             drivers: $on,
             description: concat!($($doc),+),
             limits: || vec![$(text::<$type, $written>(*$range.start()), text::<$type, $written>(*$range.end()))?],
@@ -114,7 +113,7 @@ knobs! {
     /// have ended.
     "think", think: Duration as Duration = millis(20), on EVERYWHERE;
     /// Timeout of a client's request.
-    "timeout" | "patience", timeout: Duration as Duration = secs(3),
+    "timeout", timeout: Duration as Duration = secs(3),
         in millis(1)..=secs(86_400), on EVERYWHERE;
     /// After this much silence clients and sessions ping their member, and after as much again they leave it. With
     /// zero they never do, as Go's client by default.
@@ -203,7 +202,7 @@ knobs! {
     /// Share of watch streams that go through a gRPC proxy.
     "proxy", proxy: u64 as PerMille = 0, on WORLD;
     /// Share of starts that turn rollback mode on. Of the others, a third as many turn it off.
-    "rollback" | "way-back", rollback: u64 as PerMille = 0, on WORLD | AUTOPILOT | PRIMITIVE | REAL;
+    "rollback", rollback: u64 as PerMille = 0, on WORLD | AUTOPILOT | PRIMITIVE | REAL;
     /// The storage quota; zero means the default.
     "quota", quota: u64 as Size = 0, on CORE | WORLD | TURMOIL | REAL;
     /// Share of starts with `--compact-at-quota`.
@@ -215,7 +214,7 @@ knobs! {
     /// The time to live of clients' leases. Those above five minutes get lease checkpoints.
     "lease-ttl", lease_ttl: Duration as Duration = secs(3), on CORE | WORLD | TURMOIL | REAL;
     /// Share of starts in which a member has other flags.
-    "varied-flags" | "flags", flags: u64 as PerMille = 0, on LEVELS | PRIMITIVE;
+    "varied-flags", flags: u64 as PerMille = 0, on LEVELS | PRIMITIVE;
     /// Number of shards of each whole server.
     "shards", shards: u64 as u64 = 1, in 1..=64, on WORLD | AUTOPILOT | PRIMITIVE | REAL;
     /// Duration of the run. Once its last calls have ended, all faults end, and the cluster must recover.
@@ -316,8 +315,8 @@ impl Knobs {
 
 impl KnobSyntax {
     pub(super) fn named(name: &str) -> Result<&'static KnobSyntax, String> {
-        let found = KNOBS.iter().find(|knob| knob.names.contains(&name));
-        found.ok_or_else(|| unknown("a knob", name, KNOBS.iter().map(|knob| knob.names[0])))
+        let found = KNOBS.iter().find(|knob| knob.name == name);
+        found.ok_or_else(|| unknown("a knob", name, KNOBS.iter().map(|knob| knob.name)))
     }
 
     pub(super) fn default_value(&self) -> String {
@@ -338,6 +337,6 @@ impl fmt::Display for Knobs {
     /// Prints only the knobs that differ from their defaults.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut changed = KNOBS.iter().filter(|knob| knob.is_set(self));
-        changed.try_for_each(|knob| writeln!(f, "{} {}", knob.names[0], (knob.get)(self)))
+        changed.try_for_each(|knob| writeln!(f, "{} {}", knob.name, (knob.get)(self)))
     }
 }

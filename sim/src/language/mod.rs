@@ -21,14 +21,14 @@ pub use file::ScenarioFile;
 pub(crate) use flags::Tuning;
 pub(crate) use knobs::KNOBS;
 pub use knobs::Knobs;
-pub(crate) use parse::RELEASED_DEFAULTS;
-pub use parse::{ScenarioError, mutant_named};
+pub use parse::ScenarioError;
+pub(crate) use parse::mutant_named;
 pub use platform::{Level, Platform};
 pub(crate) use reference::abilities;
 pub use reference::{internal_reference, reference};
 pub use value::{Hosts, Rights, Share, Size, Span, Target};
 
-use keel_core::mutant::Mutation;
+use keel_core::mutant::Mutant;
 use snapshot::SnapshotFile;
 use std::fmt;
 use std::time::Duration;
@@ -54,7 +54,7 @@ pub struct Scenario {
     /// Coverage points that the run must reach. Otherwise it does not test what it was written for.
     pub reach: Vec<CoveragePoint>,
     /// The mutant that changes the run's result. It keeps a scenario for an old bug effective.
-    pub(crate) guards: Option<Mutation>,
+    pub(crate) guards: Option<Mutant>,
     /// Bounds on what clients see. A run that misses one has a violation of that name.
     pub objectives: Vec<Objective>,
     /// The expected result.

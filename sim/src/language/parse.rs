@@ -12,7 +12,7 @@ use super::{
     Tuning,
 };
 use crate::language::CoveragePoint;
-use keel_core::mutant::Mutation;
+use keel_core::mutant::Mutant;
 use std::path::Path;
 use std::time::Duration;
 use thiserror::Error;
@@ -43,9 +43,6 @@ enum Statement {
 /// A statement with the number of its line.
 type Numbered = (usize, Statement);
 
-/// The lines that a scenario of version 0.5.0 or earlier had without saying so.
-pub(crate) const RELEASED_DEFAULTS: &[&str] = &["level core", "miniature 1"];
-
 /// The drivers whose members take a snapshot and flags.
 pub(super) const WITH_USERS_FILES: Drivers = WORLD | REAL;
 
@@ -72,14 +69,13 @@ impl Scenario {
         ScenarioFile::parse(text, Some(platform)).map(|file| file.scenario)
     }
 
-    /// Parses the part of a file before its events, as if it began with the `implied` lines.
+    /// Parses the part of a file before its events.
     pub(super) fn parse_script(
         dir: &Path,
         script: &str,
-        implied: &[&str],
         platform: Option<Platform>,
     ) -> Result<Scenario, ScenarioError> {
-        let lines = || implied.iter().map(|text| (0, *text)).chain((1..).zip(script.lines()));
+        let lines = || (1..).zip(script.lines());
         let (mut scenario, mut statements) = Scenario::read(dir, lines(), Knobs::default())?;
         if scenario.knobs.is_miniature() {
             (scenario, statements) = Scenario::read(dir, lines(), Knobs::miniature())?;
@@ -194,8 +190,11 @@ impl Scenario {
                 self.snapshot = Some(SnapshotFile::at(&dir.join(path))?);
                 return Ok(Statement::Snapshot);
             }
-            // With a share, it is the released name of `varied-flags`.
-            ["flags", first, ..] if !first.starts_with(|it: char| it.is_ascii_digit()) => {
+            // Versions up to 0.5.0 saved the knob under this name.
+            ["flags", share] if share.starts_with(|first: char| first.is_ascii_digit()) => {
+                return self.add_knob("varied-flags", &[share]).map(Statement::Knob);
+            }
+            ["flags", _, ..] => {
                 self.flags = self.flags.then(&Tuning::read_in(dir, &words_after(1, line)?)?);
                 return Ok(Statement::Flags);
             }
@@ -236,11 +235,7 @@ impl Scenario {
         let knob = KnobSyntax::named(name).map_err(|_| {
             let keywords =
                 ["at", "every", "expect", "flags", "snapshot", "level", "reach", "guards"];
-            unknown(
-                "a knob or keyword",
-                name,
-                KNOBS.iter().map(|knob| knob.names[0]).chain(keywords),
-            )
+            unknown("a knob or keyword", name, KNOBS.iter().map(|knob| knob.name).chain(keywords))
         })?;
         let [value] = values else {
             return Err(format!("a knob has one value, as in `{name} {}`", knob.default_value()));
@@ -258,15 +253,15 @@ impl Scenario {
             }
             Statement::Flags => self.check_flags(&self.flags),
             Statement::Snapshot => self.check_store(driver),
-            Statement::Knob(knob) if knob.names[0] == "store-size" => self.check_store(driver),
+            Statement::Knob(knob) if knob.name == "store-size" => self.check_store(driver),
             // On real processes, a program may replace the load.
             Statement::Knob(knob)
-                if ["clients", "think", "run"].contains(&knob.names[0]) && driver != REAL =>
+                if ["clients", "think", "run"].contains(&knob.name) && driver != REAL =>
             {
                 self.knobs.check_load()
             }
             Statement::Knob(knob)
-                if knob.names[0] == "measure-from" && self.knobs.measure_from >= self.knobs.run =>
+                if knob.name == "measure-from" && self.knobs.measure_from >= self.knobs.run =>
             {
                 Err(format!(
                     "the run ends at {}, so nothing would be measured",
@@ -293,7 +288,7 @@ impl Scenario {
     fn check_driver(&self, statement: &Statement, driver: Drivers) -> Result<(), String> {
         match statement {
             Statement::Knob(knob) if knob.is_set(&self.knobs) => {
-                check_support(knob.names[0], knob.drivers, driver)
+                check_support(knob.name, knob.drivers, driver)
             }
             Statement::Action(_, action) | Statement::Repeated(_, action) => {
                 check_support(&action.to_string(), action.drivers(), driver)
@@ -376,8 +371,8 @@ fn coverage_point(name: &str) -> Result<CoveragePoint, String> {
 /// # Errors
 ///
 /// If there is none.
-pub fn mutant_named(name: &str) -> Result<Mutation, String> {
-    let named = |mutant: &&Mutation| format!("{mutant:?}").eq_ignore_ascii_case(name);
-    let mutant = Mutation::ALL.iter().find(named).copied();
+pub(crate) fn mutant_named(name: &str) -> Result<Mutant, String> {
+    let named = |mutant: &&Mutant| format!("{mutant:?}").eq_ignore_ascii_case(name);
+    let mutant = Mutant::ALL.iter().find(named).copied();
     mutant.ok_or_else(|| format!("unknown mutant {name:?}"))
 }

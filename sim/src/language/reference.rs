@@ -41,15 +41,14 @@ pub fn internal_reference() -> String {
         actions = lines(actions.map(|it| format!("{} {} |", it.row(), on(it.drivers)))),
         changeable = code_list(CHANGEABLE_KNOBS),
         knobs = lines(knobs.map(|it| format!("{} {} |", it.row(), on(it.drivers)))),
-        aliases = aliases().join(", "),
         points = code_list(CoveragePoint::ALL),
     )
 }
 
-/// Each cell of the tables: the first spelling of an action or the name of a knob, and a driver that can do it.
+/// Each cell of the tables: the spelling of an action or the name of a knob, and a driver that can do it.
 pub(crate) fn abilities() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let actions = ACTIONS.iter().map(|action| (action.spellings[0], action.drivers));
-    let knobs = KNOBS.iter().map(|knob| (knob.names[0], knob.drivers));
+    let actions = ACTIONS.iter().map(|action| (action.spelling, action.drivers));
+    let knobs = KNOBS.iter().map(|knob| (knob.name, knob.drivers));
     actions.chain(knobs).flat_map(|(line, drivers)| {
         DRIVERS.iter().filter(move |(bit, ..)| drivers & bit != 0).map(move |it| (line, it.1))
     })
@@ -58,11 +57,11 @@ pub(crate) fn abilities() -> impl Iterator<Item = (&'static str, &'static str)> 
 impl ActionSyntax {
     /// The playbook concerns only the simulator's own `naive` clients.
     fn is_for_users(&self) -> bool {
-        self.drivers & (WORLD | REAL) != 0 && self.spellings != Action::Playbook.spellings()
+        self.drivers & (WORLD | REAL) != 0 && self.spelling != Action::Playbook.spelling()
     }
 
     fn row(&self) -> String {
-        format!("| `{}` |{} |", self.usage(self.spellings[0]), self.description)
+        format!("| `{}` |{} |", self.usage(), self.description)
     }
 }
 
@@ -73,15 +72,15 @@ impl KnobSyntax {
 
     fn row(&self) -> String {
         let (default, limits) = (self.default_value(), (self.limits)().join(" to "));
-        format!("| `{}` | {default} |{} | {limits} |", self.names[0], self.description)
+        format!("| `{}` | {default} |{} | {limits} |", self.name, self.description)
     }
 }
 
 /// A row for each set of drivers.
 fn drivers_of_users_lines() -> impl Iterator<Item = String> {
     let actions = ACTIONS.iter().filter(|it| it.is_for_users());
-    let actions = actions.map(|it| (it.drivers, without_arguments(it.spellings[0])));
-    let knobs = KNOBS.iter().filter(|it| it.is_for_users()).map(|it| (it.drivers, it.names[0]));
+    let actions = actions.map(|it| (it.drivers, without_arguments(it.spelling)));
+    let knobs = KNOBS.iter().filter(|it| it.is_for_users()).map(|it| (it.drivers, it.name));
     let others =
         [(WITH_USERS_FILES, "snapshot"), (WITH_USERS_FILES, "flags"), (MEASURING, "expect FIGURE")];
     let mut by_drivers = BTreeMap::<Drivers, Vec<String>>::new();
@@ -92,17 +91,6 @@ fn drivers_of_users_lines() -> impl Iterator<Item = String> {
         .into_iter()
         .rev()
         .map(|(drivers, all)| format!("| {} | {} |", on(drivers), code_list(all)))
-}
-
-fn aliases() -> Vec<String> {
-    let spellings = ACTIONS.iter().map(|action| action.spellings);
-    let of_line = |spellings: &'static [&'static str]| {
-        let meant = without_arguments(spellings[0]);
-        spellings[1..]
-            .iter()
-            .map(move |alias| format!("`{}` for `{meant}`", without_arguments(alias)))
-    };
-    spellings.chain(KNOBS.iter().map(|knob| knob.names)).flat_map(of_line).collect()
 }
 
 /// The words of a spelling, with `…` for the arguments between them.

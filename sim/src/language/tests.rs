@@ -14,7 +14,6 @@ fn usual_spellings_mean_the_same() {
         ("run 1m30s", "run 90s"),
         ("Members\t5 \r\nAT 1S Kill N5  # the last\r\n", "members 5; at 1s kill n5"),
         ("members 5\rclients 1", "members 5; clients 1"),
-        ("patience 8s; at 1s slow all 1s", "timeout 8s; at 1s slow-disk all 1s"),
         ("drop 5; memory 256Mi; quota 1.5gb", "drop 0.5%; quota 1500MB; memory 256MiB"),
         ("at 1s limit-bandwidth n1 and all 1mb/s", "at 1s limit-bandwidth n1 and all 1MB"),
         ("expect served>=99.5%", "expect served >= 99.5%"),
@@ -135,8 +134,6 @@ fn sizes_are_those_of_production_unless_the_file_says_otherwise() {
         ("level core", (10_000, 5000, 64 << 20)),
         ("miniature 1", (200, 50, 64 << 10)),
         ("checkpoint 10000; miniature 1", (10_000, 50, 64 << 10)),
-        // A file of version 0.5.0.
-        ("run 5s; ---; 5.600 ok", (200, 50, 64 << 10)),
     ] {
         let scenario = parse(text).expect(text);
         let Knobs { checkpoint, catch_up, segment, .. } = scenario.knobs;
@@ -171,7 +168,7 @@ fn an_empty_file_is_refused() {
 }
 
 #[test]
-fn every_spelling_of_an_action_is_printed_as_the_first() {
+fn every_action_is_printed_as_it_is_written() {
     let example = |usage: String| {
         let samples = [
             ("DURATION of", "1s of"),
@@ -188,11 +185,9 @@ fn every_spelling_of_an_action_is_printed_as_the_first() {
         samples.iter().fold(usage, |text, (placeholder, sample)| text.replace(placeholder, sample))
     };
     for syntax in ACTIONS {
-        for spelling in syntax.spellings {
-            let text = example(syntax.usage(spelling));
-            let action = Action::parse(&text.split(' ').collect::<Vec<_>>()).expect(&text);
-            assert_eq!(action.to_string(), example(syntax.usage(syntax.spellings[0])));
-        }
+        let text = example(syntax.usage());
+        let action = Action::parse(&text.split(' ').collect::<Vec<_>>()).expect(&text);
+        assert_eq!(action.to_string(), text);
     }
 }
 

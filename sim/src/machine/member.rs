@@ -7,7 +7,7 @@ use keel_core::node::{AutoCompaction, Config};
 use keel_core::storage::planner::FileOptions;
 use keel_core::{Entry, NodeId, RawEntry};
 use keel_server::config::{CompactionPace, Limits};
-pub(crate) use keel_turmoil::INLINE_PASSWORD_THREADS;
+pub(crate) use keel_turmoil::internal::INLINE_PASSWORD_THREADS;
 use keel_wire::messages::convert::decode_entry;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! What members run on: disks, links, clocks and randomness, and the faults that are in force.
 
 pub(crate) mod clock;
-pub mod device;
-pub mod etcd_device;
+pub(crate) mod device;
+pub(crate) mod etcd_device;
 pub(crate) mod executor;
 pub(crate) mod faults;
 pub(crate) mod initial_state;

@@ -1,4 +1,4 @@
 //! A run or a production member's recording, made readable.
 
-pub(crate) mod picture;
+pub mod picture;
 pub mod recording;

@@ -16,7 +16,7 @@ pub(crate) use clue::Clue;
 pub use coverage::Coverage;
 pub(crate) use log_line::LogLine;
 pub use report::Report;
-pub use timeline::{Delivery, MemberState, MessageContent, Role, SentMessage, Timeline};
+pub use timeline::{Delivery, MessageContent, Role, SentMessage, Timeline};
 pub(crate) use timeline::{MeasuredCall, ProcessState};
 pub(crate) use trace::Trace;
 pub use violation::Violation;

@@ -3,9 +3,9 @@
 
 pub mod decoders;
 pub mod effects;
-pub(crate) mod explore;
+pub mod explore;
 mod guards;
 pub mod known_failures;
-pub(crate) mod mutants;
+pub mod mutants;
 pub(crate) mod nemesis;
 pub(crate) mod shrink;

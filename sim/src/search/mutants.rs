@@ -6,16 +6,15 @@
 use crate::language::{Level, Scenario, ScenarioFile, mutant_named};
 use crate::search::explore::explore;
 use crate::search::shrink::violation;
-use keel_core::mutant::{Mutant, Mutation, activate};
+use keel_core::mutant::{Mutant, activate};
 use std::path::Path;
 use std::{fmt, fs};
 
 /// The result of the search for a mutant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Detection {
     /// The mutant.
-    pub mutant: Mutation,
+    pub mutant: Mutant,
     /// The number of seeds that were tried; zero if a scenario guards against it.
     pub tried: u64,
     /// Where it was found, and the violation; `None` if it was not found.
@@ -35,49 +34,45 @@ impl Detection {
     /// The invariant that was violated, or `assertion` for one of the core's.
     #[must_use]
     pub fn violated_invariant(&self) -> Option<&str> {
-        invariant_of(&self.caught.as_ref()?.1)
+        let (invariant, _) = self.caught.as_ref()?.1.split_once(": ")?;
+        Some(if invariant == "panic" { "assertion" } else { invariant })
     }
-}
-
-pub(crate) fn invariant_of(violation: &str) -> Option<&str> {
-    let (invariant, _) = violation.split_once(": ")?;
-    Some(if invariant == "panic" { "assertion" } else { invariant })
 }
 
 /// Runs one seed after the other with a mutant, until one fails that passes without it. Mutants are
 /// active in the whole process, so only one search may run at a time.
-pub fn detect(mutant: Mutation, seeds: impl IntoIterator<Item = u64>) -> Detection {
+pub fn detect(mutant: Mutant, seeds: impl IntoIterator<Item = u64>) -> Detection {
     // Only whole servers found a cluster, send states as they are, and keep etcd's files.
     let level = match mutant {
-        Mutation::FoundsWithoutAnswers
-        | Mutation::ReceivedUnsynced
-        | Mutation::EtcdLogTooShort
-        | Mutation::EtcdLogKeepsLogins
-        | Mutation::BarsBeforeDurable
-        | Mutation::AcksWhileResuming
-        | Mutation::ResumesWithoutLog
-        | Mutation::NoFinalDatabase
-        | Mutation::SilenceEndsStreams
-        | Mutation::EtcdLogUnsynced => Level::World,
-        Mutation::SilenceMeansNew
-        | Mutation::OverruledSizeCounts
-        | Mutation::StrangerCounts
-        | Mutation::PrunesUnproven
-        | Mutation::RestoresAnyDeployment
-        | Mutation::RestoresSourceAgain
-        | Mutation::RestoresLiveArchive
-        | Mutation::BackupEvictsSource
-        | Mutation::CopyPassesForMove
-        | Mutation::KeepsLostId
-        | Mutation::LastCallerWins
-        | Mutation::IgnoresCallers
-        | Mutation::IgnoresLateTwin
-        | Mutation::ClonePassesForMove
-        | Mutation::LeftoverPassesForRename
-        | Mutation::LeavesBeforeSuccessor
-        | Mutation::MoveNeedsNewestLog
-        | Mutation::ServesBeforeAuth
-        | Mutation::DeclarationNeverLapses => Level::Autopilot,
+        Mutant::FoundsWithoutAnswers
+        | Mutant::ReceivedUnsynced
+        | Mutant::EtcdLogTooShort
+        | Mutant::EtcdLogKeepsLogins
+        | Mutant::BarsBeforeDurable
+        | Mutant::AcksWhileResuming
+        | Mutant::ResumesWithoutLog
+        | Mutant::NoFinalDatabase
+        | Mutant::SilenceEndsStreams
+        | Mutant::EtcdLogUnsynced => Level::World,
+        Mutant::SilenceMeansNew
+        | Mutant::OverruledSizeCounts
+        | Mutant::StrangerCounts
+        | Mutant::PrunesUnproven
+        | Mutant::RestoresAnyDeployment
+        | Mutant::RestoresSourceAgain
+        | Mutant::RestoresLiveArchive
+        | Mutant::BackupEvictsSource
+        | Mutant::CopyPassesForMove
+        | Mutant::KeepsLostId
+        | Mutant::LastCallerWins
+        | Mutant::IgnoresCallers
+        | Mutant::IgnoresLateTwin
+        | Mutant::ClonePassesForMove
+        | Mutant::LeftoverPassesForRename
+        | Mutant::LeavesBeforeSuccessor
+        | Mutant::MoveNeedsNewestLog
+        | Mutant::ServesBeforeAuth
+        | Mutant::DeclarationNeverLapses => Level::Autopilot,
         _ => Level::Core,
     };
     let mut tried = 0;
@@ -97,30 +92,30 @@ pub fn detect(mutant: Mutation, seeds: impl IntoIterator<Item = u64>) -> Detecti
 
 /// Why a mutant is harmless: its effect cannot be observed from outside.
 #[must_use]
-pub fn why_harmless(mutant: Mutation) -> Option<&'static str> {
+pub fn why_harmless(mutant: Mutant) -> Option<&'static str> {
     match mutant {
-        Mutation::RestoreLosesRevision => Some(
+        Mutant::RestoreLosesRevision => Some(
             "The newest record is never removed, because a compaction only removes tombstones \
              below its own revision. So the record has the store's revision.",
         ),
-        Mutation::LastBatchUnsynced => Some(
+        Mutant::LastBatchUnsynced => Some(
             "Raft never writes a commit index alone, so every batch is synced anyway, also the \
              last one of a segment.",
         ),
-        Mutation::AcksWholeLog | Mutation::CommitsAheadOfAppend => Some(
+        Mutant::AcksWholeLog | Mutant::CommitsAheadOfAppend => Some(
             "Our leaders probe from their last entry back, and never beyond the first conflict. So \
              the first accepted append contains that conflict, and nothing remains after it. Other \
              leaders may send less: core/tests/node/among_peers.rs tests that.",
         ),
-        Mutation::TransfersBlindly => Some(
+        Mutant::TransfersBlindly => Some(
             "A member that campaigns too early lacks entries and loses the election. That costs \
              time, but violates no invariant.",
         ),
-        Mutation::NewHalfDecides => Some(
+        Mutant::NewHalfDecides => Some(
             "Joint configurations need several changes at once, but etcd's API changes one member \
              at a time. core/src/raft/members.rs tests the rule.",
         ),
-        Mutation::ForeignPastStays => Some(
+        Mutant::ForeignPastStays => Some(
             "These entries only remain if a member crashes between a snapshot and the first entry \
              after it. They count for no majority, and the next entry replaces them.",
         ),
@@ -129,11 +124,13 @@ pub fn why_harmless(mutant: Mutation) -> Option<&'static str> {
 }
 
 /// A scenario that guards against a mutant.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Guard {
-    pub mutant: Mutation,
+    /// The mutant that changes its result.
+    pub mutant: Mutant,
+    /// The name of its file.
     pub name: String,
+    /// The scenario.
     pub scenario: Scenario,
 }
 
@@ -142,7 +139,6 @@ pub struct Guard {
 /// # Errors
 ///
 /// If the scenarios of this checkout cannot be read.
-#[doc(hidden)]
 pub fn guards() -> Result<Vec<Guard>, String> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
     let unread = |error| format!("cannot read {}: {error}", dir.display());
@@ -192,17 +188,13 @@ fn ending(story: &Scenario) -> Option<String> {
 /// # Errors
 ///
 /// If a name is unknown, or if this build contains no mutants.
-pub fn select(only: &[String], fast: bool) -> Result<Vec<Mutation>, String> {
+pub fn select(only: &[String], fast: bool) -> Result<Vec<Mutant>, String> {
     if !activate(None) {
         return Err(String::from("this build contains no mutants: use `cargo sim mutants`"));
     }
     let only =
-        only.iter().map(|name| mutant_named(name)).collect::<Result<Vec<Mutation>, String>>()?;
-    let mut chosen = if fast {
-        FAST.iter().map(|it| Mutation::from(*it)).collect()
-    } else {
-        Mutation::ALL.to_vec()
-    };
+        only.iter().map(|name| mutant_named(name)).collect::<Result<Vec<Mutant>, String>>()?;
+    let mut chosen = if fast { FAST } else { Mutant::ALL }.to_vec();
     chosen.retain(|mutant| only.is_empty() || only.contains(mutant));
     Ok(chosen)
 }

@@ -80,7 +80,7 @@ impl<F: FnMut(&Scenario)> Shrinker<F> {
     }
 
     fn reset_knobs(&mut self) {
-        for knob in KNOBS.iter().filter(|knob| !KEPT_KNOBS.contains(&knob.names[0])) {
+        for knob in KNOBS.iter().filter(|knob| !KEPT_KNOBS.contains(&knob.name)) {
             let mut plainer = self.smallest.clone();
             knob.reset(&mut plainer.knobs);
             // An action may need the knob: a long run, or a fifth member.

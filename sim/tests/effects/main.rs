@@ -4,7 +4,7 @@
 //! Without that flag only a sample runs. `.ci/suites` runs the others.
 //! With `--nocapture`, the test of a line that fails prints what the members have logged.
 
-use keel_sim::effects::{Driver, KnownOutcome, cells};
+use keel_sim::internal::effects::{Driver, KnownOutcome, cells};
 use libtest_mimic::{Arguments, Failed, Trial};
 use std::process::ExitCode;
 

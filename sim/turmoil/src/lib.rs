@@ -23,6 +23,15 @@
 //! `bounce` act on it as on any host. Its disk outlives a crash, and loses what was not synced. A member that fails or
 //! panics fails the simulation.
 //!
+//! | to | use |
+//! |---|---|
+//! | add members to a simulation | [`Cluster::builder`], and the [`ClusterBuilder`] that it returns |
+//! | wait until they serve | [`Cluster::ready`] |
+//! | connect the code under test | [`Cluster::connect`], or a [`Connector`] if a library makes the channel |
+//! | call them from the test itself | [`Cluster::channel`], and the clients in [`pb`] |
+//! | cause the faults that turmoil lacks | [`Cluster::pause`], [`Cluster::set_sync_time`], [`Cluster::wipe_disk`] |
+//! | see what they do | [`Cluster::leader`], [`Cluster::log`] |
+//!
 //! Build with `--cfg tokio_unstable`. Without it, turmoil neither seeds tokio nor notices the panic of a spawned task,
 //! and [`ClusterBuilder::add_to`] prints a warning. The feature `flags` adds etcd's flags, with the server's parser.
 
@@ -39,12 +48,15 @@ mod runtime;
 
 pub use builder::ClusterBuilder;
 pub use connector::Connector;
-#[doc(hidden)]
-pub use connector::MemberNetwork;
 /// etcd's messages, and tonic's clients for its services.
 pub use keel_wire::messages::pb;
+
+/// What `keel-sim` shares with this crate. It may change in any version.
 #[doc(hidden)]
-pub use member::INLINE_PASSWORD_THREADS;
+pub mod internal {
+    pub use crate::connector::MemberNetwork;
+    pub use crate::member::INLINE_PASSWORD_THREADS;
+}
 
 use dialer::MemberDialers;
 use member::Member;

@@ -2,14 +2,14 @@
 
 use crate::cannot_run;
 use crate::files::{self, temp_dir};
-use keel_sim::real::TmpfsVolume;
+use keel_sim::internal::real::TmpfsVolume;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
-pub use keel_sim::real::{DiskLayer, FreezableDisk};
+pub use keel_sim::internal::real::{DiskLayer, FreezableDisk};
 
 /// The volume of the action `limit-disk`, at a new directory.
 pub fn small_disk(at: &Path, bytes: u64) -> TmpfsVolume {

@@ -4,9 +4,9 @@
 use crate::calls::{ask, call, put_request};
 use crate::wait::{POLL_INTERVAL, until};
 use keel_core::LeaseId;
-use keel_sim::history::{self as simulated, Call, Outcome};
-use keel_sim::invariants::committed::{Change, CommittedHistory};
-use keel_sim::invariants::{linear, search, versions};
+use keel_sim::internal::history::{self as simulated, Call, Outcome};
+use keel_sim::internal::invariants::committed::{Change, CommittedHistory};
+use keel_sim::internal::invariants::{linear, search, versions};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use prost::Message;
 use std::cell::{Cell, RefCell};

@@ -4,7 +4,7 @@
 use crate::sandbox::Sandbox;
 use crate::servers::glommio_if_available;
 use keel_sim::Scenario;
-use keel_sim::effects::{Cell, Driver, KnownOutcome, Observation, cells};
+use keel_sim::internal::effects::{Cell, Driver, KnownOutcome, Observation, cells};
 use keel_testing::files;
 use keel_testing::in_parallel;
 use keel_testing::tool::ToolOutput;

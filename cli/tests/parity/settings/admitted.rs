@@ -5,7 +5,7 @@ use crate::choices::{Setting, Values, setting};
 use crate::input::Input;
 use crate::started::Started;
 use crate::{Outcome, Verdict, empty, judge_all, judge_each, only_etcd_refuses, only_keel_refuses};
-use keel_sim::random::Random;
+use keel_sim::internal::random::Random;
 use keel_testing::certificates::Authority;
 use keel_testing::files::{copy_dir, temp_dir};
 use keel_testing::http::{http_response, https_send};

@@ -1,6 +1,6 @@
 //! What somebody wants to set, and the ways to spell a value.
 
-use keel_sim::random::Random;
+use keel_sim::internal::random::Random;
 
 /// The values that a setting is given, the invalid ones last.
 #[derive(Clone, Copy)]

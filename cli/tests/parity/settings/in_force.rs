@@ -10,7 +10,7 @@ use keel_host::logger::go_duration;
 use keel_process::parser::{Invocation, Settings, check, config};
 use keel_server::Config;
 use keel_server::config::Listen;
-use keel_sim::random::Random;
+use keel_sim::internal::random::Random;
 use keel_testing::files::temp_dir;
 use keel_testing::releases;
 use keel_tools::exit::ExitError;

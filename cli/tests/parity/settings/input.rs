@@ -2,7 +2,7 @@
 
 use crate::choices::{Setting, Values, early, in_other_case, misspelled, one_of};
 use crate::yaml;
-use keel_sim::random::Random;
+use keel_sim::internal::random::Random;
 use keel_testing::files;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;

@@ -3,7 +3,7 @@
 use crate::choices::{Setting, Values, early, in_other_case, misspelled, one_of};
 use crate::choices::{spelled_number, spelled_span};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use keel_sim::random::Random;
+use keel_sim::internal::random::Random;
 use std::collections::BTreeMap;
 
 /// A configuration file.

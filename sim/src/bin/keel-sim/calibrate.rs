@@ -2,9 +2,9 @@
 
 use crate::real::{server, until_signal};
 use crate::scenarios::read;
-use keel_sim::real::{ExtraFlags, RealRun, ServerSpec, keep_private};
-use keel_sim::scenario::{Level, Platform, Scenario, ScenarioFile};
-use keel_sim::{Availability, Violation};
+use keel_sim::internal::real::{ExtraFlags, RealRun, ServerSpec, keep_private};
+use keel_sim::scenario::{Level, Platform, ScenarioFile};
+use keel_sim::{Availability, Scenario, Violation};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 

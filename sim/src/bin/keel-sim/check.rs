@@ -1,6 +1,6 @@
 //! `keel-sim check`: every sequence of an operator's primitive steps.
 
-use keel_sim::world::site::{FirstCluster, Opening, Search, SearchTotals};
+use keel_sim::internal::site::{FirstCluster, Opening, Search, SearchTotals};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::{fs, thread};

@@ -1,10 +1,10 @@
 //! `keel-sim explore`: random scenarios on all cores.
 
 use indicatif::{ProgressBar, ProgressStyle};
-use keel_sim::coverage::{Coverage, CoveragePoint};
-use keel_sim::explore::{SeedOutcome, explore};
-use keel_sim::known_failures::KnownFailure;
-use keel_sim::scenario::Level;
+use keel_sim::Coverage;
+use keel_sim::internal::explore::{SeedOutcome, explore};
+use keel_sim::internal::known_failures::KnownFailure;
+use keel_sim::scenario::{CoveragePoint, Level};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

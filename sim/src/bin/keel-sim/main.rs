@@ -14,7 +14,7 @@ mod scenarios;
 
 use clap::{Parser, Subcommand};
 use explore::ExploreOptions;
-use keel_sim::scenario::{internal_reference, reference};
+use keel_sim::internal::{internal_reference, reference};
 use recordings::{ReplayOptions, TraceOptions, is_recording};
 use scenarios::Overrides;
 use std::path::PathBuf;

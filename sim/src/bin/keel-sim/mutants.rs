@@ -1,6 +1,6 @@
 //! `keel-sim mutants`, and the option `--mutant`.
 
-use keel_sim::mutants::{self, Guard};
+use keel_sim::internal::mutants::{self, Guard};
 use std::time::Instant;
 
 pub(crate) fn activate(mutant: &str) -> Result<(), String> {

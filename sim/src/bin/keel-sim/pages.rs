@@ -1,7 +1,7 @@
 //! The files of web pages.
 
 use keel_sim::Scenario;
-use keel_sim::picture::ScenarioPage;
+use keel_sim::internal::picture::ScenarioPage;
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};

@@ -1,9 +1,12 @@
 //! The commands that run scenario files on real processes.
 
 use crate::pages;
-use keel_sim::picture::ScenarioPage;
-use keel_sim::real::{ExtraFlags, GoClient, RealReport, RealRun, ServerSpec, keep_private};
-use keel_sim::scenario::{Expect, Platform, Scenario};
+use keel_sim::Scenario;
+use keel_sim::internal::picture::ScenarioPage;
+use keel_sim::internal::real::{
+    ExtraFlags, GoClient, RealReport, RealRun, ServerSpec, keep_private,
+};
+use keel_sim::scenario::{Expect, Platform};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;

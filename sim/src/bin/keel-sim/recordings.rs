@@ -1,8 +1,8 @@
 //! The commands for recordings of real members.
 
 use jiff::Timestamp;
-use keel_sim::picture::{Incident, IncidentOptions};
-use keel_sim::recording::{self, Recording, ReplayPrinter, Until};
+use keel_sim::internal::picture::{Incident, IncidentOptions};
+use keel_sim::internal::recording::{self, Recording, ReplayPrinter, Until};
 use std::path::{Path, PathBuf};
 
 /// Where to stop a replay, and what to print.

@@ -12,7 +12,7 @@ use crate::machine::member::{CLUSTER, file_options, memory_at, parse_entry};
 use crate::machine::random::Random;
 use crate::run::Violation;
 use keel_core::limits::PAGE;
-use keel_core::mutant::{Mutation, is_active};
+use keel_core::mutant::{Mutant, is_active};
 use keel_core::storage::disk::{Damage, DiskOp, File, Lane};
 use keel_core::storage::disk_budget::FreeSpace;
 use keel_core::storage::planner::{FileOptions, Placed, Recovered, Recovery, RollbackClaim};
@@ -116,7 +116,7 @@ impl Disks {
                 return false;
             }
             if let Err(fault) = member.device.execute_op(op)
-                && !is_active(Mutation::ShortWriteForgotten)
+                && !is_active(Mutant::ShortWriteForgotten)
             {
                 life.end = Some(ProcessEnd::Disk(fault));
                 return false;
@@ -155,7 +155,7 @@ impl Disks {
         let flight = life.flight(lane).as_mut().expect("the disk is at a plan");
         let op = flight.ops.pop_front().expect("it was begun");
         match member.device.execute_op(&op) {
-            Err(Fault::Broken) if is_active(Mutation::FailedSyncForgotten) => {}
+            Err(Fault::Broken) if is_active(Mutant::FailedSyncForgotten) => {}
             Err(Fault::Full) => {
                 let plan = life.flight(lane).take().expect("the disk is at a plan").plan;
                 life.planner.postpone(member.clock.reading_at(env.now()), plan);

@@ -130,7 +130,8 @@ pub(crate) fn run_with_consent(scenario: &Scenario, consent: Consent) -> Report 
 }
 
 /// Runs a scenario, and records the inputs of each process of each member.
-pub(crate) fn run_recorded(scenario: &Scenario) -> (Report, Vec<ProcessRecording>) {
+#[must_use]
+pub fn run_recorded(scenario: &Scenario) -> (Report, Vec<ProcessRecording>) {
     let finished = FinishedRecordings::default();
     let report = Walk { finished: Some(Rc::clone(&finished)), ..Walk::new(scenario.clone()) }.run();
     (report, finished.take())

@@ -95,7 +95,8 @@ fn run_filmed_if(scenario: &Scenario, filmed: bool) -> (Report, Timeline) {
 }
 
 /// Runs a scenario twice, and checks that both runs are equal, down to the transferred bytes.
-pub(crate) fn run_twice(scenario: &Scenario, leak: Option<Leak>) -> Report {
+#[must_use]
+pub fn run_twice(scenario: &Scenario, leak: Option<Leak>) -> Report {
     let run = || on_a_thread(scenario, leak, false, |_| {}).0;
     run().compared_with(&run())
 }

@@ -14,7 +14,7 @@ const UNDER_WAY_MAX: u64 = 16 * APPENDS_IN_FLIGHT_MAX as u64;
 /// # Errors
 ///
 /// If there are too many.
-pub fn check_in_flight(messages: u64) -> Result<(), Violation> {
+pub(crate) fn check_in_flight(messages: u64) -> Result<(), Violation> {
     match messages <= UNDER_WAY_MAX {
         true => Ok(()),
         false => {

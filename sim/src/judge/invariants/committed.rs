@@ -176,7 +176,6 @@ impl CommittedHistory {
     }
 
     /// Records a change that a real server has reported, at its main and sub revision.
-    #[doc(hidden)]
     pub fn record_change(
         &mut self,
         revision: (i64, i64),

@@ -19,9 +19,7 @@ mod timeline;
 mod verdict;
 mod words;
 
-#[doc(hidden)]
 pub use incident::{Incident, IncidentOptions};
-#[doc(hidden)]
 pub use scenario::ScenarioPage;
 
 use crate::language::Scenario;

@@ -15,7 +15,6 @@ mod replay;
 mod report;
 
 pub use files::Recording;
-#[doc(hidden)]
 pub use locate::locate;
 pub use replay::{ReplayEnd, ReplayObserver, ReplayedMember, Until, replay_recording};
 pub use report::{ReplayPrinter, key, result_text, stand};

@@ -66,7 +66,6 @@ pub struct ReplayedMember {
 /// Observes a replay.
 pub trait ReplayObserver {
     /// Called before each file of inputs, which may follow a gap.
-    #[doc(hidden)]
     fn resumed(&mut self, _replay: &Replay) {}
     /// Called before each event, after the outputs that the member took before it.
     fn event(&mut self, replay: &Replay, event: &RecordedEvent);

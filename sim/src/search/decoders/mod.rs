@@ -29,7 +29,7 @@ mod texts;
 pub use samples::requests;
 
 use crate::machine::random::Random;
-use keel_core::mutant::{Mutation, activate};
+use keel_core::mutant::{Mutant, activate};
 
 /// A decoder, or several for the same kind of input.
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +63,7 @@ pub const ALL: &[Decoder] = &[
 /// Disables the checks of the core's checksums in the whole process. Otherwise almost every changed
 /// input would only reach the error for a wrong checksum.
 pub fn pass_checksums() {
-    assert!(activate(Some(Mutation::ChecksumsAgree)), "this needs a build with debug assertions");
+    assert!(activate(Some(Mutant::ChecksumsAgree)), "this needs a build with debug assertions");
 }
 
 /// Changes an input at a few places: replaces, inserts, removes or copies bytes.

@@ -9,7 +9,7 @@ pub use verdicts::{Ports, tool_trusts};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use draft::Draft;
-use keel_sim::random::Random;
+use keel_sim::internal::random::Random;
 use rcgen::KeyPair;
 
 /// A line of the table.

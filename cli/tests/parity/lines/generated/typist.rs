@@ -1,6 +1,6 @@
 //! Words and lines as people type, paste and save them: mostly right, and now and then a little off.
 
-use keel_sim::random::Random;
+use keel_sim::internal::random::Random;
 
 /// Bytes, since not all that people save is UTF-8.
 pub(super) type Word = Vec<u8>;

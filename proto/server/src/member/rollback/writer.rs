@@ -2,7 +2,7 @@
 
 use super::marker::Marker;
 use crate::member::config::EtcdVersion;
-use keel_core::mutant::{Mutation, is_active};
+use keel_core::mutant::{Mutant, is_active};
 use keel_core::rollback::{EtcdFile, EtcdOp, JobOutcome, RollbackJob, WriteLimits};
 use keel_core::{Checkpoint, Index, NodeId};
 use keel_host::disk::DiskFailure;
@@ -72,7 +72,7 @@ impl EtcdWriter {
                     let mut tail = self.tail();
                     let (file, end) = tail.as_mut().expect("a log begins with a file");
                     files.write(*file, end.offset, &end.append(records))?;
-                    if !is_active(Mutation::EtcdLogUnsynced) {
+                    if !is_active(Mutant::EtcdLogUnsynced) {
                         files.sync(*file)?;
                     }
                 }

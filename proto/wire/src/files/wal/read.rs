@@ -5,7 +5,7 @@ use super::{Snapshot, WalDamage, WalRecord, WalTail, parse_name};
 use crate::messages::convert::decode_change;
 use bytes::Bytes;
 use keel_core::members::Cluster;
-use keel_core::mutant::{Mutation, is_active};
+use keel_core::mutant::{Mutant, is_active};
 use keel_core::raft::{Change, ChangeStep, Configuration};
 use keel_core::store::minor;
 use keel_core::{EntryKind, HardState, Index, NodeId, RawEntry};
@@ -209,7 +209,7 @@ pub(crate) fn applied_config(
         let change = decode_change(&entry.bytes, entry.kind == EntryKind::ChangeV2)
             .map_err(|_| "a change of the membership cannot be read")?;
         if later.is_none_or(|later| was_applied(&change, &config, later))
-            || is_active(Mutation::ImportsRefusedChanges)
+            || is_active(Mutant::ImportsRefusedChanges)
         {
             config = config.after(&change);
         }
