@@ -154,11 +154,9 @@ knobs! {
     "skew", skew: u64 as PerMille = 0, in 0..=500, on LEVELS | PRIMITIVE;
     /// Whether candidates hold a pre-vote: 0 or 1.
     "pre-vote", pre_vote: u64 as u64 = 1, on EVERYWHERE;
-    /// Share of starts in which a member runs the first release, or etcd: it appends forwarded
-    /// proposals in any term, or forwards them again.
+    /// Share of starts in which a member acts as etcd does: it appends forwarded proposals in any term, or forwards
+    /// them again, and exchanges none of keel's own messages.
     "old", old: u64 as PerMille = 0, on CORE;
-    /// Share of starts in which a member runs version 0.2.0, which does not monitor its health.
-    "unmonitored", unmonitored: u64 as PerMille = 0, on CORE;
     /// The pause of a compaction after a few versions.
     "compact-pause", compact_pause: Duration as Duration = Duration::ZERO, on SIMULATED;
     /// How far an archive of the cluster may be behind; zero means that there is none.

@@ -247,10 +247,9 @@ impl Walk {
             return Ok(());
         }
         let input = match what {
-            // It was sent to the previous process of this member, which was of a newer release.
+            // It was sent to the previous process of this member, which was one of keel.
             NetworkEvent::Message { message, .. }
-                if member.old && message.is_for_one_term()
-                    || !member.is_monitored && message.is_extension() =>
+                if member.old && (message.is_for_one_term() || message.is_extension()) =>
             {
                 return Ok(());
             }
@@ -267,16 +266,15 @@ impl Walk {
                 Input::StateSent { peer: member_id(peer), arrived }
             }
             NetworkEvent::Up { peer } => {
-                // An older release does not support the check.
-                let checks = !self.members[peer].old && !member.old;
+                let are_keel = !self.members[peer].old && !member.old;
                 self.step_member(
                     to,
-                    Some(Input::PeerChecksTerm { peer: member_id(peer), checks }),
+                    Some(Input::PeerChecksTerm { peer: member_id(peer), checks: are_keel }),
                 )?;
-                if self.members[to].is_monitored {
-                    let (takes, peer) = (self.members[peer].is_monitored, member_id(peer));
-                    self.step_member(to, Some(Input::PeerTakesExtensions { peer, takes }))?;
-                }
+                self.step_member(
+                    to,
+                    Some(Input::PeerTakesExtensions { peer: member_id(peer), takes: are_keel }),
+                )?;
                 Input::LinkUp { peer: member_id(peer), version: self.members[peer].version.clone() }
             }
             NetworkEvent::Lost { peer } => Input::Lost { peer: member_id(peer) },

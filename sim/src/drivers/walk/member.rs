@@ -39,9 +39,8 @@ pub(super) struct Member {
     pub(super) running_process: Option<Box<Process>>,
     /// The number of starts.
     pub(super) boot: u64,
-    /// Whether it runs an older release: see [`Knobs::old`].
+    /// Whether it acts as etcd does: see [`Knobs::old`].
     pub(super) old: bool,
-    pub(super) is_monitored: bool,
     /// The version of its last start.
     pub(super) version: String,
     pub(super) issued_tokens: IssuedTokens,
@@ -189,7 +188,6 @@ impl Member {
             running_process: None,
             boot: 0,
             old: false,
-            is_monitored: false,
             version: String::new(),
             issued_tokens: IssuedTokens::default(),
             membership: if (at as u64) < knobs.members {

@@ -66,7 +66,6 @@ impl Walk {
         let mut seed = Random::stream(knobs.seed, &format!("core {at} {}", member.boot));
         let mut release = Random::stream(knobs.seed, &format!("release {at} {}", member.boot));
         let old = release.happens(knobs.old);
-        let is_monitored = !old && !release.happens(knobs.unmonitored);
         let now = member.clock.reading_at(self.env.now());
         let finished = self.finished.as_ref();
         let config = config_of_start(at, member.boot, knobs);
@@ -76,8 +75,9 @@ impl Walk {
         let resources = Resources::new(memory, planner.is_disk_full())
             .compacting_at_quota(!old && release.happens(knobs.compact_at_quota))
             .shadowing(knobs.starts_as_shadow(at))
-            .with_leader_priority(knobs.leader_priority(at));
-        let resources = if is_monitored { resources.monitored().spilling() } else { resources };
+            .with_leader_priority(knobs.leader_priority(at))
+            .monitored()
+            .spilling();
         let mut node = RecordedNode::new(config, boot, seed.number(), now, resources, finished);
         if let Some(CompactionPace { versions, pause }) = compaction_pace(knobs) {
             node.step(now, Input::CompactionPace { versions, pause });
@@ -86,7 +86,7 @@ impl Walk {
         member.running_process =
             Some(Box::new(Process::new(node, *planner, space, resources, knobs)));
         member.boot += 1;
-        (member.old, member.is_monitored) = (old, is_monitored);
+        member.old = old;
         member.version = version;
         start_archiver(at, &mut self.members, &mut self.env);
         self.step_member(at, None)

@@ -84,7 +84,7 @@ impl Monitor {
             let is_heard = |peer| faults.link(peer, at) == LinkFaults::default();
             faults.member(at) == MemberFaults::default() && all.clone().all(is_heard)
         };
-        if (knobs.old + knobs.unmonitored, knobs.spare, knobs.drop, knobs.straggle) != (0, 0, 0, 0)
+        if (knobs.old, knobs.spare, knobs.drop, knobs.straggle) != (0, 0, 0, 0)
             || from.after(knobs.election_timeout() * 5) >= self.end()
             || !all.clone().any(|at| is_full(&at))
             || all.clone().filter(|at| is_full(at) || is_down(at)).count() <= all.len() / 2
@@ -137,7 +137,7 @@ impl Monitor {
             })
         };
         let knobs = &self.knobs;
-        (knobs.old + knobs.unmonitored, knobs.memory, knobs.drop, knobs.straggle) == (0, 0, 0, 0)
+        (knobs.old, knobs.memory, knobs.drop, knobs.straggle) == (0, 0, 0, 0)
             && self.phases.iter().all(|phase| phase.faults.as_ref().is_some_and(is_uniform))
             && self.limits().are_knobs_within()
     }
@@ -146,7 +146,7 @@ impl Monitor {
         let [_, phase] = &self.phases[..] else { return Vec::new() };
         let Some(faults) = &phase.faults else { return Vec::new() };
         let healthy = limits.healthy_members(faults, phase.from);
-        if self.knobs.old + self.knobs.unmonitored > 0
+        if self.knobs.old > 0
             || phase.from.after(limits.recovery_time(faults, &healthy)) >= self.end()
         {
             return Vec::new();

@@ -70,7 +70,6 @@ fn within_limits(knobs: Knobs, random: &mut Random) -> Knobs {
         straggle: knobs.straggle.min(5),
         // A sick leader is replaced only with the help of its peers.
         old: 0,
-        unmonitored: 0,
         queue: 0,
         quota: 0,
         variety: Duration::ZERO,

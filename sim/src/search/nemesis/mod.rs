@@ -194,8 +194,6 @@ fn with_features(knobs: Knobs) -> Knobs {
     };
     let millis = Duration::from_millis;
     let knobs = Knobs {
-        unmonitored: *Random::stream(knobs.seed, "unmonitored")
-            .pick(&[0, 0, 0, 0, 0, 0, 300, 1000]),
         refuse: sometimes(300, &[1000]).max(knobs.refuse),
         batch: sometimes(500, &[300, 900, 1000]),
         variety: millis(sometimes(600, &[20, 50, 200])),

@@ -6,7 +6,6 @@ use crate::drivers::walk::client::Clients;
 use crate::drivers::walk::environment::Environment;
 use crate::drivers::walk::member::Process;
 use crate::drivers::walk::member_name;
-use crate::drivers::walk::members::Members;
 use crate::language::Action;
 use crate::run::Violation;
 use keel_core::limits::LEASE_EXPIRY_INTERVAL;
@@ -43,7 +42,6 @@ impl Oracle {
         life: &Process,
         note: &Note,
         clients: &Clients,
-        members: &Members,
         env: &Environment,
     ) -> Result<(), Violation> {
         let (invariant, what) = match *note {
@@ -52,9 +50,7 @@ impl Oracle {
             {
                 ("handover", "hands over to a member that is no better")
             }
-            Note::LeaseExpired { lease }
-                if members[at].is_monitored && has_run_out_in_pause(life, lease, clients, env) =>
-            {
+            Note::LeaseExpired { lease } if has_run_out_in_pause(life, lease, clients, env) => {
                 ("lease", "lets a lease expire that nobody could renew")
             }
             Note::LeaseExpired { lease } if self.has_outlived_handover(lease, clients, env) => {

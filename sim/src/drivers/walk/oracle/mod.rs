@@ -124,7 +124,7 @@ impl Oracle {
                     _ => {}
                 }
                 life.own_alarm.on_note(member_id(at), note);
-                self.check_decision(at, life, note, clients, members, env)?;
+                self.check_decision(at, life, note, clients, env)?;
                 self.note(at, note, members, env)?;
             }
             _ => {}

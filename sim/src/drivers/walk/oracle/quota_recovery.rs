@@ -113,7 +113,7 @@ fn is_disarm_due(members: &Members, env: &Environment) -> bool {
         process(at).is_some_and(|life| {
             let OwnAlarm { raised, raised_by_itself, .. } = life.own_alarm;
             let needed = life.node.view().kv.database_usage().in_use + life.space.largest_cost;
-            members[at].is_monitored
+            !members[at].old
                 && !members[at].abandoned
                 && life.node.status().leader == leader.node.status().id
                 && (life.space.quota <= 0 || needed < life.space.quota / 10 * 9)
