@@ -55,7 +55,6 @@ mod config;
 mod internal;
 mod membership;
 mod offline;
-mod repair;
 mod start;
 mod start_times;
 
@@ -69,7 +68,6 @@ pub use offline::{EntryReplay, begin_anew, reborn, still};
 #[doc(hidden)]
 pub use offline::{idle_config, still_for_check};
 pub use output::Output;
-pub use repair::{Named, repaired};
 #[doc(hidden)]
 pub use start_times::StartTimes;
 

@@ -129,7 +129,7 @@ impl Raft {
                     self.out.push_back(Ready::Send { to: voter, message });
                 } else {
                     // The term must be durable before the request is sent, so that a candidate
-                    // always remembers the terms of its campaigns. `node::repaired` relies on this.
+                    // always remembers the terms of its campaigns.
                     self.send_when_durable(voter, term, body);
                 }
             }

@@ -128,32 +128,6 @@ struct World {
     /// Whether the membership changes, and how often it did.
     changing: bool,
     changes: u64,
-    /// Whether disks are lost permanently, which member has lost its disk, and how often one was
-    /// repaired.
-    losing: Option<Care>,
-    lost: Option<Lost>,
-    repairs: u64,
-}
-
-/// How a member that lost its disk is repaired (core/src/node/repair.rs).
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Care {
-    /// By the correct procedure.
-    Full,
-    /// As if it were a new member.
-    None,
-    /// With any state of another member.
-    AnyState,
-}
-
-/// A member that lost its disk and is being repaired.
-struct Lost {
-    id: NodeId,
-    /// The entry that was proposed after the member stopped.
-    fresh: Option<u64>,
-    /// The applied entries of another member that include that entry.
-    state: Option<Vec<Entry>>,
-    named: BTreeMap<NodeId, Term>,
 }
 
 impl World {
@@ -179,9 +153,6 @@ impl World {
             read_answers: 0,
             changing: false,
             changes: 0,
-            losing: None,
-            lost: None,
-            repairs: 0,
         }
     }
 
@@ -205,12 +176,6 @@ impl World {
     /// Executes one random action.
     fn step(&mut self, faults: bool) {
         self.steps += 1;
-        if let Some(care) = self.losing
-            && self.flying.len() < 500
-            && self.rng.below(3) == 0
-        {
-            self.repair(care);
-        }
         match self.rng.below(100) {
             0..=54 => self.deliver(faults),
             55..=74 => {
@@ -239,11 +204,6 @@ impl World {
                 self.cut_off.clear();
             }
             99 if faults && self.changing => self.change(),
-            99 if faults && self.losing.is_some() && self.lost.is_none() => {
-                let id = self.pick();
-                self.reads.retain(|(asker, _), _| *asker != id);
-                self.lost = Some(Lost { id, fresh: None, state: None, named: BTreeMap::new() });
-            }
             _ => {}
         }
     }
@@ -291,10 +251,6 @@ impl World {
 
     fn propose(&mut self) {
         let id = self.pick();
-        self.propose_at(id);
-    }
-
-    fn propose_at(&mut self, id: NodeId) {
         self.proposed += 1;
         let ticket = Ticket(self.proposed);
         let bytes = Bytes::from(self.proposed.to_be_bytes().to_vec());
@@ -338,51 +294,6 @@ impl World {
         });
     }
 
-    /// Executes one step of a repair. The other members respond when they are reachable, each at a
-    /// different time.
-    fn repair(&mut self, care: Care) {
-        let Some(mut lost) = self.lost.take() else { return };
-        let others: Vec<NodeId> =
-            self.members.keys().copied().filter(|id| *id != lost.id).collect();
-        let nth = usize::try_from(self.rng.below(others.len() as u64)).expect("few");
-        let other = others[nth];
-        if care == Care::None {
-            return self.come_back(lost.id, HardState::default(), Vec::new());
-        }
-        if lost.fresh.is_none() || lost.state.is_none() && self.rng.below(30) == 0 {
-            // The entry may never be committed; then another one is proposed.
-            lost.fresh = Some(self.proposed + 1);
-            self.propose_at(other);
-        } else if lost.state.is_none() && !self.cut_off.contains(&other) {
-            let fresh = lost.fresh.map(u64::to_be_bytes);
-            let applied = &self.members[&other].applied;
-            let is_fresh = |entry: &Entry| fresh.is_some_and(|f| entry.payload.bytes() == f);
-            if care == Care::AnyState || applied.iter().any(is_fresh) {
-                lost.state = Some(applied.clone());
-            }
-        } else if !self.cut_off.contains(&other) {
-            lost.named.insert(other, self.members[&other].raft.term());
-        }
-        let all = lost.named.len() == others.len();
-        if let Some(state) = lost.state.take_if(|_| all) {
-            let at = state.last().map_or(Term(0), |entry| entry.term);
-            let term = lost.named.into_values().fold(at, Term::max);
-            let commit = Index(state.len() as u64);
-            let hard = HardState { term, vote: lost.id, commit };
-            return self.come_back(lost.id, hard, state);
-        }
-        self.lost = Some(lost);
-    }
-
-    fn come_back(&mut self, id: NodeId, hard: HardState, log: Vec<Entry>) {
-        let (config, seed, now) = (self.config.clone(), self.rng.next_u64(), self.now);
-        let member = self.members.get_mut(&id).expect("a member");
-        (member.hard, member.log) = (hard, log);
-        member.crash(&config, seed, now);
-        self.written = true;
-        self.repairs += 1;
-    }
-
     /// Stops a removed leader once the remaining members know of its removal. Until then it leads
     /// on, to inform them.
     fn stop_the_removed(&mut self) {
@@ -407,9 +318,6 @@ impl World {
 
     /// Lets a member act, processes its outputs and checks the properties.
     fn with(&mut self, id: NodeId, act: impl FnOnce(&mut Member)) {
-        if self.lost.as_ref().is_some_and(|lost| lost.id == id) {
-            return;
-        }
         let member = self.members.get_mut(&id).expect("a member");
         let led = member.raft.leads().then(|| member.raft.term());
         act(member);
@@ -475,7 +383,7 @@ impl World {
         }
         self.match_logs();
         let members: Vec<&Member> = self.members.values().collect();
-        if self.changing || self.losing.is_some() {
+        if self.changing {
             return; // During membership changes, it is not clear which quorum to check.
         }
         for (index, committed) in &self.safety.committed {
@@ -557,50 +465,6 @@ fn members_that_come_and_go_are_safe() {
         }
         pace.report(taken);
         assert!(committed > 300 && changes > 80, "it saw {committed} entries, {changes} changes");
-    }
-}
-
-/// Disks are lost one at a time, and each member is repaired with the same id.
-fn lose_disks(size: u64, seeds: std::ops::Range<u64>, care: Care) -> (usize, u64) {
-    let (mut committed, mut repairs) = (0, 0);
-    for seed in seeds {
-        let mut world = World::new(size, seed);
-        world.losing = Some(care);
-        for _ in 0..6_000 {
-            world.step(true);
-            world.check_disks();
-        }
-        world.cut_off.clear();
-        let before = world.safety.committed.len();
-        let mut quiet = 0;
-        while world.lost.is_some() || world.safety.committed.len() < before + 3 {
-            world.step(false);
-            quiet += 1;
-            assert!(quiet < 200_000, "seed {seed}: nothing moves any more");
-        }
-        committed += world.safety.committed.len();
-        repairs += world.repairs;
-    }
-    (committed, repairs)
-}
-
-#[test]
-fn members_that_lose_their_disks_and_come_back_are_safe() {
-    for (size, seeds) in [(3, 5000..5060), (5, 6000..6040)] {
-        let (committed, repairs) = lose_disks(size, seeds, Care::Full);
-        assert!(committed > 300 && repairs > 40, "{committed} entries, {repairs} repairs");
-    }
-}
-
-/// Without the correct procedure, the walk must detect violations.
-#[test]
-fn the_walk_notices_a_careless_repair() {
-    for care in [Care::None, Care::AnyState] {
-        let caught = std::panic::catch_unwind(|| {
-            lose_disks(3, 0..400, care);
-            lose_disks(5, 400..800, care);
-        });
-        assert!(caught.is_err(), "repair {} must be caught", care as u8);
     }
 }
 

@@ -59,7 +59,7 @@ pub struct RejoinProposal {
 }
 
 /// The member lists of the peers that run, however they were asked.
-pub(super) struct PeerLists<'a> {
+pub struct PeerLists<'a> {
     /// Each with the id of its sender.
     lists: Vec<(NodeId, &'a Cluster)>,
     /// The highest commit index that they report. etcd reports none.
@@ -73,7 +73,9 @@ impl<'a> PeerLists<'a> {
         PeerLists { lists: peers().map(|it| (it.id, &it.cluster)).collect(), commit }
     }
 
-    pub(super) fn of_reports(flags: &InitialFlags, peers: &'a [AskedPeer]) -> PeerLists<'a> {
+    /// The lists in the answers of the other members.
+    #[must_use]
+    pub fn of_reports(flags: &InitialFlags, peers: &'a [AskedPeer]) -> PeerLists<'a> {
         let mut all = PeerLists { lists: Vec::new(), commit: Index(0) };
         for (peer, report) in peers.iter().filter(|(peer, _)| !flags.is_me(peer)) {
             let Some(report) = report else { continue };
@@ -91,7 +93,8 @@ impl<'a> PeerLists<'a> {
     }
 
     /// A list that has this id.
-    pub(super) fn with(&self, id: NodeId) -> Option<&'a Cluster> {
+    #[must_use]
+    pub fn with(&self, id: NodeId) -> Option<&'a Cluster> {
         self.all().find(|it| it.members.contains_key(&id))
     }
 
@@ -110,7 +113,8 @@ impl<'a> PeerLists<'a> {
     }
 
     /// Whether a drawn id cannot be used: a copy of its directory has got further, or it clashes with a member's.
-    pub(super) fn spoil(&self, id: NodeId) -> bool {
+    #[must_use]
+    pub fn spoil(&self, id: NodeId) -> bool {
         let mut listed = self.all().flat_map(|it| it.members.keys());
         self.entries(id).any(has_served)
             || self.with(id).is_none() && listed.any(|it| share_request_ids(id, *it))
@@ -132,7 +136,8 @@ impl<'a> PeerLists<'a> {
     }
 
     /// The place of the member that has this id in a list.
-    pub(super) fn place_of(&self, id: NodeId, list: &Cluster, flags: &InitialFlags) -> Place {
+    #[must_use]
+    pub fn place_of(&self, id: NodeId, list: &Cluster, flags: &InitialFlags) -> Place {
         Place {
             cluster: list.id,
             // A list may lag behind its promotion.
@@ -143,12 +148,8 @@ impl<'a> PeerLists<'a> {
 
     /// The next change that gives a place to this id, for each peer that could take it. There is none while the others
     /// are no quorum without the member.
-    pub(super) fn proposals(
-        &self,
-        id: NodeId,
-        place: Place,
-        flags: &InitialFlags,
-    ) -> Vec<RejoinProposal> {
+    #[must_use]
+    pub fn proposals(&self, id: NodeId, place: Place, flags: &InitialFlags) -> Vec<RejoinProposal> {
         let peer_urls = flags.urls(place.is_advertised).to_vec();
         let me = Member { peer_urls, learner: place.is_learner, ..Member::default() };
         let proposal = |(peer, list): &(NodeId, &Cluster)| {

@@ -28,7 +28,7 @@ pub use driver::{
 };
 pub(crate) use evidence::has_served;
 pub use evidence::{AskedPeer, InitialFlags, InitialMode, ListReport, LogState, same_urls};
-pub use join::{Place, RejoinProposal, awaits_first_start, draw_id};
+pub use join::{PeerLists, Place, RejoinProposal, awaits_first_start, draw_id};
 pub use machine::{StartFlags, start};
 pub use restore::{
     ArchivedCluster, ArchivedSpan, Backup, BackupListing, BackupPlace, RestorePoint, RestorePolicy,

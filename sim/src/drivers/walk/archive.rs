@@ -4,8 +4,8 @@ use super::environment::Environment;
 use super::member::Process;
 use super::members::Members;
 use super::object_store::{ObjectStore, Response, STRANGER, StoreFaults, is_strangers};
-use super::repair::alarms;
-use super::{WalkEvent, member_id, member_index, member_name};
+use super::serve::alarms;
+use super::{WalkEvent, member_index, member_name};
 use crate::judge::invariants::archive::{self as invariant, violation};
 use crate::judge::invariants::committed::CommittedHistory;
 use crate::language::{CoveragePoint, Knobs};
@@ -395,7 +395,7 @@ pub(super) fn start_archiver(at: usize, members: &mut Members, env: &mut Environ
         true => ArchiveFormat::Compressed,
         false => ArchiveFormat::Plain,
     };
-    life.archiver = Some(Archiver::new(interval, member_id(at), format, now));
+    life.archiver = Some(Archiver::new(interval, member.id, format, now));
     life.planner.hold_log(Index(0), env.knobs().segment * SEGMENTS_MAX);
     let boot = member.boot;
     env.schedule_after(interval / 20, WalkEvent::Archive { member: at, boot });
@@ -411,7 +411,7 @@ fn writes_archive(at: usize, members: &Members) -> bool {
     };
     let Some(leader) = leader_of(at) else { return false };
     match leader_of(member_index(leader)) {
-        Some(_) => leader == member_id(at),
+        Some(_) => leader == members[at].id,
         None => (0..members.len()).find(|at| leader_of(*at) == Some(leader)) == Some(at),
     }
 }

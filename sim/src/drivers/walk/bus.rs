@@ -4,7 +4,7 @@ use super::environment::Environment;
 use super::gray_link::GrayLink;
 use super::members::Members;
 use super::timeline::record_sent;
-use super::{WalkEvent, member_name};
+use super::{WalkEvent, member_index, member_name};
 use crate::judge::availability::effects::Cue;
 use crate::judge::invariants::bounds;
 use crate::judge::ways;
@@ -13,7 +13,7 @@ use crate::machine::faults::{LinkFaults, SOUND_BANDWIDTH};
 use crate::machine::random::Random;
 use crate::run::{Delivery, Violation};
 use keel_core::raft::{Body, Message};
-use keel_core::{Checkpoint, Instant, Restored, Term};
+use keel_core::{Checkpoint, Instant, NodeId, Restored, Term};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -29,25 +29,25 @@ const LINK_TIMEOUT: Duration = Duration::from_secs(5);
 const MESSAGE_BYTES: usize = 60;
 const SNAPSHOT_BYTES: usize = 16 << 10;
 
-/// What members receive from the network.
+/// What members receive from the network. It names ids, since a machine may have another one by the time it arrives.
 #[derive(Debug)]
 pub(super) enum NetworkEvent {
     /// A raft message.
-    Message { from: usize, message: Message },
+    Message { from: NodeId, message: Message },
     /// A part of a backlog.
-    Progress { from: usize },
+    Progress { from: NodeId },
     /// A snapshot.
-    State { from: usize, term: Term, state: Box<Restored> },
+    State { from: NodeId, term: Term, state: Box<Restored> },
     /// The result of sending a snapshot.
-    StateSent { peer: usize, arrived: bool },
+    StateSent { peer: NodeId, arrived: bool },
     /// A message was dropped, since the queue to the peer was full.
-    Lost { peer: usize },
+    Lost { peer: NodeId },
     /// The link to a peer is up.
-    Up { peer: usize },
+    Up { peer: NodeId },
     /// The link to a peer is down.
-    Down { peer: usize },
+    Down { peer: NodeId },
     /// A peer's host refuses connections, so its process has ended.
-    Gone { peer: usize },
+    Gone { peer: NodeId },
 }
 
 impl NetworkEvent {
@@ -69,7 +69,7 @@ pub(super) struct Bus {
     cuts: BTreeSet<(usize, usize)>,
     /// Pairs whose messages are held back.
     holds: BTreeSet<(usize, usize)>,
-    held: Vec<(usize, usize, NetworkEvent)>,
+    held: Vec<(NodeId, NodeId, NetworkEvent)>,
     /// Members that stay disconnected until the end.
     abandoned: BTreeSet<usize>,
     /// Delay factors of members, for messages from and to them.
@@ -138,7 +138,13 @@ impl Bus {
     }
 
     /// Sends a message; the network may lose or duplicate it.
-    pub(super) fn send(&mut self, from: usize, to: usize, message: Message, env: &mut Environment) {
+    pub(super) fn send(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        message: Message,
+        env: &mut Environment,
+    ) {
         let knobs = env.knobs();
         let (drop, duplicate) = match env.is_quiet() {
             true => (0, 0),
@@ -161,8 +167,8 @@ impl Bus {
     /// Sends a snapshot. The receiver reads it from etcd's database file.
     pub(super) fn send_state(
         &mut self,
-        from: usize,
-        to: usize,
+        from: NodeId,
+        to: NodeId,
         term: Term,
         state: &Checkpoint,
         members: &Members,
@@ -171,7 +177,9 @@ impl Bus {
         let drop = if env.is_quiet() { 0 } else { env.knobs().drop };
         // The transfer may break off as well.
         let whole = drop == 0 || !self.random.happens(drop);
-        let there = !self.is_cut(from, to) && members[to].running_process.is_some();
+        let is_cut = self.is_cut(member_index(from), member_index(to));
+        let there =
+            !is_cut && members.with_id(to).is_some_and(|member| member.running_process.is_some());
         let arrives = there && whole;
         if arrives {
             let state = Box::new(restored(state));
@@ -201,16 +209,17 @@ impl Bus {
 
     fn transmit(
         &mut self,
-        from: usize,
-        to: usize,
+        from: NodeId,
+        to: NodeId,
         what: NetworkEvent,
         slowness: u32,
         env: &mut Environment,
     ) {
-        if self.is_cut(from, to) {
+        let link = (member_index(from), member_index(to));
+        if self.is_cut(link.0, link.1) {
             return record_sent(from, to, &what, Delivery::Cut, env);
         }
-        if self.holds.contains(&(from, to)) {
+        if self.holds.contains(&link) {
             record_sent(from, to, &what, Delivery::Held, env);
             return self.held.push((from, to, what));
         }
@@ -219,13 +228,13 @@ impl Bus {
         };
         let knobs = env.knobs();
         let mut takes = self.random.span(knobs.delay) * slowness;
-        let drag = self.slowness(from, to);
+        let drag = self.slowness(link.0, link.1);
         let straggles = !env.is_quiet() && self.random.happens(knobs.straggle);
         // The larger factor, not the product: that would occupy a slot of a short queue for
         // minutes.
         takes *= if straggles { drag.max(STRAGGLER) } else { drag };
         if let NetworkEvent::Message { .. } = what {
-            let flying = &mut self.in_flight[from][to];
+            let flying = &mut self.in_flight[link.0][link.1];
             if knobs.queue > 0 && *flying >= knobs.queue {
                 // The sender's queue is full, and the sender is told.
                 env.count_reached(CoveragePoint::QueueFull);
@@ -236,7 +245,7 @@ impl Bus {
             }
             *flying += 1;
         }
-        let (mut at, last) = (sent.after(takes), &mut self.last[from][to]);
+        let (mut at, last) = (sent.after(takes), &mut self.last[link.0][link.1]);
         *last = at.max(*last);
         if knobs.in_order > 0 {
             at = *last;
@@ -248,21 +257,22 @@ impl Bus {
     /// When a message has passed the link's loss, delay and bandwidth; `None` if it is lost.
     fn pass_gray_link(
         &mut self,
-        from: usize,
-        to: usize,
+        from: NodeId,
+        to: NodeId,
         what: &NetworkEvent,
         env: &mut Environment,
     ) -> Option<Instant> {
-        let faults = env.faults().link(from, to);
+        let link = (member_index(from), member_index(to));
+        let faults = env.faults().link(link.0, link.1);
         if faults == LinkFaults::default() {
             return Some(env.now());
         }
-        let mut queue = self.queues.get(&(from, to)).copied().unwrap_or_default();
+        let mut queue = self.queues.get(&link).copied().unwrap_or_default();
         let (at, signs) = queue.send(env.now(), what.bytes(), faults, &mut self.random)?;
         // A server keeps a connection on which data flows, however long its backlog is.
         let flows = faults.loss == 0 && faults.bandwidth >= Some(SOUND_BANDWIDTH);
         (flows || at.since(env.now()) <= LINK_TIMEOUT).then(|| {
-            self.queues.insert((from, to), queue);
+            self.queues.insert(link, queue);
             for sign in signs {
                 env.schedule_at(
                     sign,
@@ -292,7 +302,10 @@ impl Bus {
             if self.can_reach(member, peer) {
                 env.schedule_after(
                     REFUSED,
-                    WalkEvent::Arrive { to: peer, what: NetworkEvent::Gone { peer: member } },
+                    WalkEvent::Arrive {
+                        to: members[peer].id,
+                        what: NetworkEvent::Gone { peer: members[member].id },
+                    },
                 );
             }
         }
@@ -300,11 +313,18 @@ impl Bus {
 
     /// Cuts the connection between two members. The cut may refuse connections instead of dropping
     /// packets: then each member wrongly believes that the other's process has ended.
-    pub(super) fn cut_both(&mut self, one: usize, other: usize, env: &mut Environment) {
+    pub(super) fn cut_both(
+        &mut self,
+        one: usize,
+        other: usize,
+        members: &Members,
+        env: &mut Environment,
+    ) {
         self.cut(one, other);
         self.cut(other, one);
         if self.random.happens(env.knobs().refuse) {
-            for (to, peer) in [(one, other), (other, one)] {
+            for pair in [[one, other], [other, one]] {
+                let [to, peer] = pair.map(|at| members[at].id);
                 env.schedule_after(
                     REFUSED,
                     WalkEvent::Arrive { to, what: NetworkEvent::Gone { peer } },
@@ -349,7 +369,7 @@ impl Bus {
 }
 
 /// A snapshot as its receiver sees it.
-pub(super) fn restored(state: &Checkpoint) -> Restored {
+fn restored(state: &Checkpoint) -> Restored {
     ways::as_snapshot(state).unwrap_or_else(|why| panic!("a snapshot does not arrive: {why}"))
 }
 
@@ -359,9 +379,15 @@ pub(super) fn report_links(member: usize, up: bool, members: &Members, env: &mut
     for peer in (0..members.len()).filter(|peer| *peer != member) {
         let parcel =
             |peer| if up { NetworkEvent::Up { peer } } else { NetworkEvent::Down { peer } };
-        env.schedule_after(takes, WalkEvent::Arrive { to: peer, what: parcel(member) });
+        env.schedule_after(
+            takes,
+            WalkEvent::Arrive { to: members[peer].id, what: parcel(members[member].id) },
+        );
         if up && members[peer].running_process.is_some() {
-            env.schedule_after(takes, WalkEvent::Arrive { to: member, what: parcel(peer) });
+            env.schedule_after(
+                takes,
+                WalkEvent::Arrive { to: members[member].id, what: parcel(members[peer].id) },
+            );
         }
     }
 }

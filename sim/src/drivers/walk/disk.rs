@@ -4,7 +4,7 @@ use super::archive::{date, log_held_for_archive};
 use super::environment::Environment;
 use super::member::{PlanInFlight, Process, ProcessEnd};
 use super::members::Members;
-use super::{WalkEvent, member_id, member_name};
+use super::{WalkEvent, member_name};
 use crate::judge::availability::effects::Cue;
 use crate::language::CoveragePoint;
 use crate::machine::device::{Device, Fault};
@@ -276,11 +276,6 @@ impl Disks {
     pub(super) fn rot(&mut self, device: &mut Device) -> bool {
         device.rot_somewhere(&mut self.random)
     }
-
-    /// The member from which a damaged disk gets its data.
-    pub(super) fn choose_source(&mut self, others: &[usize]) -> Option<usize> {
-        (!others.is_empty()).then(|| *self.random.pick(others))
-    }
 }
 
 /// Tells the planner the free space, and the node its memory budget, if that is due. Returns whether the node
@@ -383,9 +378,9 @@ pub(super) fn disk_fails(at: usize, fault: Fault, members: &mut Members, env: &m
 }
 
 /// The layout of a member's files. A new member also gets its identity here.
-pub(super) fn options(at: usize, members: &Members, env: &Environment) -> FileOptions {
+fn options(at: usize, members: &Members, env: &Environment) -> FileOptions {
     let files = members[at].device.list();
     let owned = files.iter().any(|(file, _)| matches!(file, File::Segment(_)));
-    let (cluster, node) = if owned { (0, NodeId::NONE) } else { (CLUSTER, member_id(at)) };
+    let (cluster, node) = if owned { (0, NodeId::NONE) } else { (CLUSTER, members[at].id) };
     FileOptions { cluster, node, ..file_options(env.knobs()) }
 }

@@ -8,14 +8,14 @@ use super::hub::PacedHub;
 use super::member::{Process, ProcessEnd};
 use super::oracle::check_health;
 use super::serve::Requester;
-use super::{Walk, WalkEvent, member_id, member_index, member_name};
+use super::{Walk, WalkEvent, member_index, member_name};
 use crate::judge::availability::effects::Cue;
 use crate::language::CoveragePoint;
 use crate::run::Violation;
 use keel_core::raft::Message;
 use keel_core::store::auth::Token;
 use keel_core::watch::HubInput;
-use keel_core::{Input, Instant, Note, Output, SpillBatch};
+use keel_core::{Input, Instant, NodeId, Note, Output, SpillBatch};
 
 impl Walk {
     /// Steps a member with an input, if there is one, and carries out everything that follows. The
@@ -72,7 +72,7 @@ impl Walk {
         check_health(at, &life, &self.env)?;
         self.env.fingerprint(&life.node);
         if life.end == Some(ProcessEnd::Leave) {
-            if life.node.status().leader == member_id(at) {
+            if life.node.status().leader == self.members[at].id {
                 self.env.count_reached(CoveragePoint::LeaderLeft);
             }
             self.leave(at);
@@ -121,9 +121,9 @@ impl Walk {
         oracle.check_output(at, life, &output, clients, members, env)?;
         super::timeline::record_clue(at, &output, env);
         match output {
-            Output::Send { to, message } => bus.send(at, member_index(to), message, env),
+            Output::Send { to, message } => bus.send(members[at].id, to, message, env),
             Output::SendState { to, state, message } => {
-                bus.send_state(at, member_index(to), message.term, &state, members, env);
+                bus.send_state(members[at].id, to, message.term, &state, members, env);
             }
             Output::Persist { mark, write } => {
                 if life.led.is_some() {
@@ -224,9 +224,9 @@ impl Walk {
         self.step_member(at, Some(Input::Spilled(copy)))
     }
 
-    pub(super) fn on_arrival(&mut self, to: usize, what: NetworkEvent) -> Result<(), Violation> {
+    pub(super) fn on_arrival(&mut self, to: NodeId, what: NetworkEvent) -> Result<(), Violation> {
         if let NetworkEvent::Message { from, .. } = &what {
-            self.bus.on_arrival(*from, to)?;
+            self.bus.on_arrival(member_index(*from), member_index(to))?;
         }
         self.deliver_or_postpone(to, what)
     }
@@ -234,11 +234,12 @@ impl Walk {
     /// Delivers a message, or postpones it while the process is suspended.
     pub(super) fn deliver_or_postpone(
         &mut self,
-        to: usize,
+        to: NodeId,
         what: NetworkEvent,
     ) -> Result<(), Violation> {
-        let member = &self.members[to];
-        if member.running_process.is_none() {
+        let at = member_index(to);
+        let member = &self.members[at];
+        if member.id != to || member.running_process.is_none() {
             return Ok(());
         }
         if member.suspended_until > self.env.now() {
@@ -253,35 +254,21 @@ impl Walk {
             {
                 return Ok(());
             }
-            NetworkEvent::Message { from, message } => {
-                Input::Peer { from: member_id(from), message }
-            }
-            NetworkEvent::Progress { from } => {
-                Input::Peer { from: member_id(from), message: Message::progress() }
-            }
-            NetworkEvent::State { from, term, state } => {
-                Input::State { from: member_id(from), term, state }
-            }
-            NetworkEvent::StateSent { peer, arrived } => {
-                Input::StateSent { peer: member_id(peer), arrived }
-            }
+            NetworkEvent::Message { from, message } => Input::Peer { from, message },
+            NetworkEvent::Progress { from } => Input::Peer { from, message: Message::progress() },
+            NetworkEvent::State { from, term, state } => Input::State { from, term, state },
+            NetworkEvent::StateSent { peer, arrived } => Input::StateSent { peer, arrived },
             NetworkEvent::Up { peer } => {
-                let are_keel = !self.members[peer].old && !member.old;
-                self.step_member(
-                    to,
-                    Some(Input::PeerChecksTerm { peer: member_id(peer), checks: are_keel }),
-                )?;
-                self.step_member(
-                    to,
-                    Some(Input::PeerTakesExtensions { peer: member_id(peer), takes: are_keel }),
-                )?;
-                Input::LinkUp { peer: member_id(peer), version: self.members[peer].version.clone() }
+                let are_keel = !self.members[member_index(peer)].old && !member.old;
+                self.step_member(at, Some(Input::PeerChecksTerm { peer, checks: are_keel }))?;
+                self.step_member(at, Some(Input::PeerTakesExtensions { peer, takes: are_keel }))?;
+                Input::LinkUp { peer, version: self.members[member_index(peer)].version.clone() }
             }
-            NetworkEvent::Lost { peer } => Input::Lost { peer: member_id(peer) },
-            NetworkEvent::Down { peer } => Input::LinkDown { peer: member_id(peer) },
-            NetworkEvent::Gone { peer } => Input::Gone { peer: member_id(peer) },
+            NetworkEvent::Lost { peer } => Input::Lost { peer },
+            NetworkEvent::Down { peer } => Input::LinkDown { peer },
+            NetworkEvent::Gone { peer } => Input::Gone { peer },
         };
-        self.step_member(to, Some(input))
+        self.step_member(at, Some(input))
     }
 
     /// Steps a member's hub with an input, and carries out everything that follows. Does nothing

@@ -3,7 +3,7 @@
 use super::bus::report_links;
 use super::member::Member;
 use super::serve::Requester;
-use super::{Walk, WalkEvent, member_id};
+use super::{Walk, WalkEvent};
 use crate::judge::availability::effects::{Cue, Effect, NO_COPY, NO_DATA, NO_LEADER};
 use crate::language::{Action, Size};
 use crate::machine::device::Device;
@@ -101,7 +101,9 @@ impl Walk {
         let (these, pairs) = (&resolved.these, resolved.pairs());
         let both_ways = resolved.pairs().flat_map(|(a, b)| [(a, b), (b, a)]);
         match resolved.action {
-            Action::Cut(..) => pairs.for_each(|(a, b)| self.bus.cut_both(a, b, &mut self.env)),
+            Action::Cut(..) => {
+                pairs.for_each(|(a, b)| self.bus.cut_both(a, b, &self.members, &mut self.env))
+            }
             Action::CutOneWay(..) => pairs.for_each(|(a, b)| self.bus.cut(a, b)),
             Action::Reconnect(..) => both_ways.for_each(|(a, b)| self.bus.end_cut(a, b)),
             Action::Hold(..) => both_ways.for_each(|(a, b)| self.bus.hold(a, b)),
@@ -233,7 +235,7 @@ impl Walk {
     fn transfer(&mut self, to: usize) -> Result<Effect, Violation> {
         let Some(from) = self.members.leader() else { return Ok(Effect::Missed(NO_LEADER)) };
         let ticket = self.env.ticket();
-        let order = Order::MoveLeader { to: member_id(to) };
+        let order = Order::MoveLeader { to: self.members[to].id };
         self.submit_request(from, ticket, Requester::Plan, Input::Admin { ticket, order })?;
         Ok(if from == to { Effect::UNCHANGED } else { Effect::Awaits(Cue::Election) })
     }

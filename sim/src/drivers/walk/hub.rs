@@ -1,6 +1,6 @@
 //! A member's hub. Its steps pause as they do in a server, and the work between two pauses is counted.
 
-use super::member_id;
+use super::member_index;
 use crate::judge::invariants::steps::TurnWork;
 use crate::language::Knobs;
 use crate::machine::member::WATCH_PROGRESS;
@@ -83,7 +83,7 @@ impl Deref for PacedHub {
 
 fn miniature_hub(id: NodeId, usual: HubConfig, view: View) -> Hub {
     // The second member's steps are so small that transactions are too large for them.
-    let (step_limit, scan_max) = if id == member_id(1) { (3, 2) } else { (WATCH_STEP_MAX, 8) };
+    let (step_limit, scan_max) = if member_index(id) == 1 { (3, 2) } else { (WATCH_STEP_MAX, 8) };
     // With these, fragments, catch-up and waiting also occur in a small store.
     let small =
         HubConfig { fragment_bytes: 64, answer_bytes: 512, scan_max, catch_up_max: 2, ..usual };

@@ -2,10 +2,11 @@
 
 use super::archive::Archiver;
 use super::disk::LastCommit;
+use super::first_id;
 use super::hub::PacedHub;
 use super::oracle::{OwnAlarm, StepTimes};
 use super::recorder::RecordedNode;
-use super::repair::RepairProgress;
+use super::repair::Repair;
 use super::serve::PendingRequest;
 use crate::judge::invariants::durability::Promises;
 use crate::judge::invariants::memory::UnwrittenChanges;
@@ -21,7 +22,7 @@ use crate::machine::membership::MembershipState;
 use crate::machine::random::Random;
 use keel_core::storage::disk::{DiskOp, File, Lane};
 use keel_core::store::auth::Tokens;
-use keel_core::{Instant, Planner, Resources, Term, Ticket, View};
+use keel_core::{Instant, NodeId, Planner, Resources, Term, Ticket, View};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -30,6 +31,8 @@ const TOKEN_TTL: Duration = Duration::from_secs(1);
 
 /// A member, whether its process runs or not.
 pub(super) struct Member {
+    /// The id of its directory. A repair replaces it.
+    pub(super) id: NodeId,
     pub(super) device: Device,
     /// A copy of the device from [`Action::CopyDisk`](crate::language::Action::CopyDisk).
     pub(super) saved_device: Option<Device>,
@@ -60,7 +63,7 @@ pub(super) struct Member {
     /// A bit was flipped, and any start may find it.
     pub(super) rotten: bool,
     /// The progress of its repair, if its disk is damaged.
-    pub(super) repair: Option<RepairProgress>,
+    pub(super) repair: Option<Repair>,
     pub(super) clock: Clock,
 }
 
@@ -181,6 +184,7 @@ impl Member {
     pub(super) fn new(at: usize, knobs: &Knobs) -> Member {
         let mut clocks = Random::stream(knobs.seed, &format!("clock {at}"));
         Member {
+            id: first_id(at),
             device: Device::default(),
             saved_device: None,
             promises: Promises::default(),

@@ -1,9 +1,9 @@
 //! All members, and what can be told from them together.
 
 use super::environment::Environment;
-use super::member::Member;
+use super::member::{Member, Process};
 use super::users::client_user;
-use super::{member_index, member_name};
+use super::{first_id, member_index, member_name};
 use crate::language::{Knobs, Target};
 use crate::machine::membership::{MembershipState, Redundancy};
 use crate::run::Violation;
@@ -39,6 +39,16 @@ impl Members {
         Members { all, newest_token: String::new() }
     }
 
+    /// The member that has this id now.
+    pub(super) fn with_id(&self, id: NodeId) -> Option<&Member> {
+        self.all.get(member_index(id)).filter(|member| member.id == id)
+    }
+
+    /// Whether an operator or a repair may have asked for the removal of an id.
+    pub(super) fn may_be_removed(&self, id: NodeId) -> bool {
+        self.with_id(id).is_none_or(|member| member.removal_requested || member.repair.is_some())
+    }
+
     /// The leader of the highest term, according to the members.
     pub(super) fn leader(&self) -> Option<usize> {
         let lives = self.all.iter().filter_map(|member| member.running_process.as_ref());
@@ -65,11 +75,26 @@ impl Members {
             lives.map(|life| life.node.view().cluster.voters().filter(|(id, _)| stays(id)).count());
         let is_damaged =
             |member: &Member| member.rot_due || member.rotten || member.repair.is_some();
+        let mut new_ids =
+            self.all.iter().map(|member| member.id).filter(|id| *id != first_id(member_index(*id)));
         Redundancy {
             other_voters: voters.min().unwrap_or(0).saturating_sub(1),
-            is_unsettled: self.all.iter().any(is_damaged),
+            is_unsettled: self.all.iter().any(is_damaged)
+                || !new_ids.all(|id| self.is_known_to_all(id)),
             lacks_a_log: false,
         }
+    }
+
+    /// Whether all members show that they know of an id's start, or of its removal. One that does not may still count
+    /// on the voters that were left during a repair.
+    fn is_known_to_all(&self, id: NodeId) -> bool {
+        let knows = |life: &Process| {
+            let cluster = life.node.view().cluster;
+            cluster.removed.contains(&id)
+                || cluster.members.get(&id).is_some_and(|listed| listed.is_started())
+        };
+        let mut members = self.all.iter().filter(|member| member.membership == MembershipState::In);
+        members.all(|member| member.running_process.as_deref().is_some_and(knows))
     }
 
     /// The cluster, according to the member that has applied most.

@@ -44,7 +44,7 @@ mod ways;
 use crate::judge::availability::effects::Cue;
 use crate::judge::invariants::{bounds, equal};
 use crate::language::Scenario;
-use crate::machine::member::{id as member_id, name as member_name, number as member_index};
+use crate::machine::member::{id as first_id, name as member_name, number as member_index};
 use crate::machine::membership::Consent;
 use crate::machine::random::Random;
 use crate::run::{Report, Violation};
@@ -54,9 +54,9 @@ use bus::Bus;
 use client::Clients;
 use disk::Disks;
 use environment::Environment;
-use keel_core::Instant;
 use keel_core::storage::disk::Lane;
 use keel_core::watch::StreamId;
+use keel_core::{Instant, NodeId};
 use members::Members;
 use oracle::Oracle;
 use recorder::FinishedRecordings;
@@ -87,9 +87,9 @@ enum WalkEvent {
     /// A spill ends.
     Spilled { member: usize, boot: u64, copy: Box<keel_core::SpillBatch> },
     /// A message or notification reaches a member.
-    Arrive { to: usize, what: bus::NetworkEvent },
+    Arrive { to: NodeId, what: bus::NetworkEvent },
     /// One that came while the process was suspended is delivered.
-    Postponed { to: usize, what: bus::NetworkEvent },
+    Postponed { to: NodeId, what: bus::NetworkEvent },
     /// A client starts its next operation.
     Act { client: usize },
     /// A client's request reaches a member.

@@ -69,12 +69,15 @@ impl Walk {
     /// Whether the cluster has recovered; the error says what is missing.
     fn check_recovered(&self) -> Result<(), String> {
         let counted = self.members.final_members();
-        if let Some(at) = counted.iter().find(|at| self.members[**at].running_process.is_none()) {
-            let member = &self.members[*at];
-            return Err(match &member.repair {
-                Some(repair) => format!("{} does not come back: {repair}", member_name(*at)),
-                None => format!("{} does not run", member_name(*at)),
-            });
+        for (at, member) in self.members.iter().enumerate().filter(|(_, member)| !member.abandoned)
+        {
+            let is_counted = counted.contains(&at);
+            if member.repair.as_ref().is_some_and(|repair| is_counted || repair.replaces_voter()) {
+                return Err(format!("{} does not come back", member_name(at)));
+            }
+            if is_counted && member.running_process.is_none() {
+                return Err(format!("{} does not run", member_name(at)));
+            }
         }
         let lives: Vec<_> =
             counted.iter().filter_map(|at| self.members[*at].running_process.as_ref()).collect();

@@ -1,185 +1,155 @@
-//! Repairs a member with a damaged disk under its old identity, as `--self-repair` of earlier releases does
-//! (core/src/node/repair.rs says why that is safe): another member commits a new entry and supplies
-//! a snapshot that is not older than it, every other voter reports its term, and only then the
-//! member starts.
+//! Repairs a member with a damaged disk as `--self-repair` does: it has its old id removed and a new one added, and then
+//! starts with an empty log. The core's [`PeerLists`] decide what it proposes, and when.
 
-use super::bus::restored;
-use super::disk::options;
-use super::serve::{Requester, proposal};
-use super::{Walk, WalkEvent, member_id, member_index, member_name};
+use super::bus::report_links;
+use super::roster::listed;
+use super::{Walk, WalkEvent, member_index, member_name};
 use crate::judge::invariants::durability::Promises;
 use crate::language::CoveragePoint;
 use crate::run::Violation;
-use keel_core::node::{Named, repaired};
-use keel_core::storage::disk::Lane;
-use keel_core::{Checkpoint, Index, Input, Mark, NodeId, Order, Planner, Reply, Term};
-use keel_wire::messages::wire::etcdserverpb as pb;
-use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::Arc;
+use keel_core::basics::Rng;
+use keel_core::members::Cluster;
+use keel_core::membership::startup::{
+    AskedPeer, InitialFlags, InitialMode, ListReport, PeerLists, Place, RejoinProposal, draw_id,
+};
+use keel_core::raft::{Body, ChangeStep, Message};
+use keel_core::{NodeId, Payload, Term, Ticket};
+use keel_wire::messages::{convert, members};
 use std::time::Duration;
 
-/// Time between two requests of a repair.
-const PAUSE: Duration = Duration::from_millis(50);
-/// The number of requests after which a repair starts again, since a response may be lost.
-const QUESTIONS: u32 = 100;
+/// How much longer a member waits after it has had to repeat a proposal.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-#[derive(Debug, Default)]
-pub(super) struct RepairProgress {
-    /// The number of requests since the repair began.
-    request_count: u32,
-    /// The member that committed the new entry, its boot number, and the commit index at that time.
-    fresh_entry: Option<(usize, u64, Index)>,
-    state: Option<Arc<Checkpoint>>,
-    voter_terms: BTreeMap<NodeId, Term>,
+/// A member that has given up its old id.
+pub(super) struct Repair {
+    /// The source of its new ids.
+    random: Rng,
+    new_id: NodeId,
+    /// The place that it has asked for.
+    place: Option<Place>,
+    last_step: Option<ChangeStep>,
+    proposal_count: usize,
 }
 
-impl fmt::Display for RepairProgress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (&self.state, self.fresh_entry) {
-            (None, None) => write!(f, "no fresh entry was committed"),
-            (None, Some((source, ..))) => {
-                write!(f, "{} gave no state that is new enough", member_name(source))
-            }
-            (Some(_), _) => {
-                let named: Vec<String> =
-                    self.voter_terms.keys().map(|id| member_name(member_index(*id))).collect();
-                write!(f, "only {} named their terms", named.join(", "))
-            }
-        }
+impl Repair {
+    /// Whether it has asked for the place of a voter. That of a learner may go to another member meanwhile.
+    pub(super) fn replaces_voter(&self) -> bool {
+        self.place.is_some_and(|place| !place.is_learner)
     }
 }
 
 impl Walk {
-    /// Sends the next request of a damaged member.
+    /// A start has found the member's disk damaged.
+    pub(super) fn begin_repair(&mut self, at: usize) -> Result<(), Violation> {
+        report_links(at, false, &self.members, &mut self.env);
+        let mut random = Rng::new(self.env.knobs().seed ^ self.members[at].id.0);
+        let new_id = draw_id_of(at, &mut random);
+        self.members[at].repair =
+            Some(Repair { random, new_id, place: None, last_step: None, proposal_count: 0 });
+        self.repair(at)
+    }
+
+    /// A round of a repair: the member asks the others for their lists, and acts on them.
     pub(super) fn repair(&mut self, at: usize) -> Result<(), Violation> {
         let Some(mut repair) = self.members[at].repair.take() else { return Ok(()) };
-        repair.request_count += 1;
-        let question = match (&repair.state, repair.fresh_entry) {
-            (None, _) if repair.request_count % QUESTIONS == 1 => {
-                repair.fresh_entry = None;
-                self.source(at).map(|source| (source, alarms as fn(_) -> Input))
+        let old_id = self.members[at].id;
+        let flags = InitialFlags {
+            mode: InitialMode::Existing,
+            cluster: Cluster::default(),
+            me: old_id,
+            advertised: listed(at).peer_urls,
+        };
+        let peers = self.ask_members(at);
+        let lists = PeerLists::of_reports(&flags, &peers);
+        while lists.spoil(repair.new_id) {
+            repair.new_id = draw_id_of(at, &mut repair.random);
+        }
+        if lists.with(repair.new_id).is_some() {
+            return self.join(at, repair.new_id);
+        }
+        let listed_place = || Some(lists.place_of(old_id, lists.with(old_id)?, &flags));
+        let pause = match repair.place.or_else(listed_place) {
+            Some(place) => {
+                let proposals = lists.proposals(repair.new_id, place, &flags);
+                self.ask_for(&mut repair, place, &proposals)
             }
-            (None, Some((source, boot, _))) if self.members[source].boot == boot => {
-                self.can_ask(at, source).then_some((source, export as fn(_) -> Input))
+            None if self.members.newest().is_some_and(|list| list.removed.contains(&old_id)) => {
+                self.leave(at);
+                return Ok(());
             }
-            (None, _) => None,
-            (Some(state), _) => {
-                let voters: Vec<NodeId> = state.cluster.voters().map(|(id, _)| id).collect();
-                let me = member_id(at);
-                let silent = |id: &&NodeId| **id != me && !repair.voter_terms.contains_key(id);
-                match voters.iter().find(silent) {
-                    None => return self.finish_repair(at, state, repair.voter_terms.values()),
-                    Some(id) => {
-                        let other = member_index(*id);
-                        if self.can_ask(at, other)
-                            && let Some(life) = &self.members[other].running_process
-                        {
-                            repair.voter_terms.insert(*id, life.node.status().term);
-                        }
-                    }
-                }
-                None
-            }
+            None => self.round_time(),
         };
         self.members[at].repair = Some(repair);
-        self.env.schedule_after(PAUSE, WalkEvent::Repair { member: at });
-        if let Some((source, question)) = question {
-            let ticket = self.env.ticket();
-            self.submit_request(source, ticket, Requester::Repair(at), question(ticket))?;
-        }
+        self.env.schedule_after(pause, WalkEvent::Repair { member: at });
         Ok(())
     }
 
-    pub(super) fn on_repair_reply(
-        &mut self,
-        at: usize,
-        source: usize,
-        committed: Index,
-        reply: Reply,
-    ) {
-        let boot = self.members[source].boot;
-        let Some(repair) = &mut self.members[at].repair else { return };
-        match (reply, repair.fresh_entry) {
-            (Reply::Export(state), Some((.., fresh))) if state.index >= fresh => {
-                repair.state = Some(state);
-            }
-            (Reply::Export(_), _) => {}
-            // The commit index now is at least that of the new entry.
-            (_, None) => repair.fresh_entry = Some((source, boot, committed)),
-            _ => {}
-        }
-    }
-
-    /// A member to ask. It must belong to the cluster: one that runs but was never added knows
-    /// nothing.
-    fn source(&mut self, at: usize) -> Option<usize> {
-        let cluster = self.members.newest()?;
-        let members = cluster.members.keys().map(|id| member_index(*id));
-        let others: Vec<usize> = members.filter(|other| self.can_ask(at, *other)).collect();
-        self.disks.choose_source(&others)
-    }
-
-    /// Whether the other member runs, and both can reach each other.
-    fn can_ask(&self, at: usize, other: usize) -> bool {
-        self.members.is_awake(other, &self.env) && other != at && self.bus.can_reach(at, other)
-    }
-
-    /// Writes the files from which the member can start as usual.
-    fn finish_repair<'a>(
-        &mut self,
-        at: usize,
-        state: &Checkpoint,
-        terms: impl Iterator<Item = &'a Term>,
-    ) -> Result<(), Violation> {
-        let mut named = Named::default();
-        terms.for_each(|term| named.hear(*term));
-        let me = member_id(at);
-        let Ok((write, checkpoint)) = repaired(me, restored(state), &named) else {
-            self.leave(at);
-            return Ok(());
+    /// The answers of the members that run, and that can reach this one and be reached.
+    fn ask_members(&self, at: usize) -> Vec<AskedPeer> {
+        let can_ask =
+            |peer: &usize| self.members.is_awake(*peer, &self.env) && self.bus.can_reach(at, *peer);
+        let answer = |peer: usize| {
+            let list = self.members[peer].running_process.as_ref()?.node.view().cluster;
+            let report = ListReport { log: None, list: Some(Cluster::clone(&list)) };
+            (!list.members.is_empty()).then(|| (listed(peer), Some(report)))
         };
+        (0..self.members.len()).filter(can_ask).filter_map(answer).collect()
+    }
+
+    /// Sends the proposal of the peer whose turn it is. Returns the time until the next round.
+    fn ask_for(
+        &mut self,
+        repair: &mut Repair,
+        place: Place,
+        proposals: &[RejoinProposal],
+    ) -> Duration {
+        if proposals.is_empty() {
+            return self.round_time();
+        }
+        let proposal = &proposals[repair.proposal_count % proposals.len()];
+        repair.place = Some(place);
+        repair.proposal_count += 1;
+        self.bus.send(repair.new_id, proposal.peer.0, message(proposal), &mut self.env);
+        let is_repeated = repair.last_step.replace(proposal.step) == Some(proposal.step);
+        self.round_time() + if is_repeated { RETRY_PAUSE } else { Duration::ZERO }
+    }
+
+    /// The time that a server gives its cluster to commit a change.
+    fn round_time(&self) -> Duration {
+        self.env.knobs().tick * 2
+    }
+
+    /// Starts the member on an empty disk, under the id that its cluster has added.
+    fn join(&mut self, at: usize, id: NodeId) -> Result<(), Violation> {
         let member = &mut self.members[at];
+        member.id = id;
         member.device = member.device.emptied();
         member.rotten = false;
-        // Promises of the lost log are void; the conditions of the repair make that safe.
         member.promises = Promises::default();
-        let mut planner = Planner::create(options(at, &self.members, &self.env));
-        planner.persist(Mark(1), write);
-        planner.store(Mark(1), checkpoint);
-        let member = &mut self.members[at];
-        let mut plans = true;
-        while std::mem::take(&mut plans) {
-            for lane in [Lane::Log, Lane::Bulk] {
-                while let Some(plan) = planner.poll(lane) {
-                    plans = true;
-                    for op in &plan.ops {
-                        if member.device.execute_op(op).is_err() {
-                            // The disk is still full: start again later.
-                            member.device = member.device.emptied();
-                            member.repair = Some(RepairProgress::default());
-                            self.env.schedule_after(PAUSE, WalkEvent::Repair { member: at });
-                            return Ok(());
-                        }
-                    }
-                    planner.done(plan.id);
-                }
-            }
-        }
         self.env.count_reached(CoveragePoint::CameBack);
-        self.env.log_event(&format!("{} comes back", member_name(at)));
+        self.env.log_event(&format!("{} joins under a new id", member_name(at)));
         self.start_again(at)
     }
 }
 
-/// A request that is committed through the log and changes nothing.
-pub(super) fn alarms(ticket: keel_core::Ticket) -> Input {
-    let request =
-        pb::InternalRaftRequest { alarm: Some(pb::AlarmRequest::default()), ..Default::default() };
-    let proposal = proposal(ticket, request, None).expect("it is small");
-    Input::Propose { proposal }
+/// Draws ids as a server does, until one tells the member's number, as each id of this level must.
+fn draw_id_of(at: usize, random: &mut Rng) -> NodeId {
+    loop {
+        let id = draw_id(random);
+        if member_index(id) == at {
+            return id;
+        }
+    }
 }
 
-fn export(ticket: keel_core::Ticket) -> Input {
-    Input::Admin { ticket, order: Order::Export }
+/// The message in which a member without a log proposes a change.
+fn message(proposal: &RejoinProposal) -> Message {
+    let (id, me) = &proposal.me;
+    let context = match proposal.step {
+        ChangeStep::Remove(_) => String::new(),
+        _ => members::member_json(*id, me),
+    };
+    let (bytes, change) = convert::change(Ticket::default(), proposal.step, &context);
+    let body = Body::Propose { payloads: vec![Payload::Change { bytes, change }] };
+    Message { term: Term::default(), body }
 }

@@ -3,7 +3,7 @@
 use super::bus::report_links;
 use super::environment::Environment;
 use super::serve::Requester;
-use super::{Walk, member_id, member_name};
+use super::{Walk, first_id, member_name};
 use crate::judge::availability::effects::{Cue, Effect, NO_LEADER};
 use crate::language::CoveragePoint;
 use crate::machine::member::{CLUSTER, url};
@@ -23,7 +23,7 @@ impl Walk {
         wish: MembershipChange,
     ) -> Result<Effect, Violation> {
         let Some(leader) = self.members.leader() else { return Ok(Effect::Missed(NO_LEADER)) };
-        let id = member_id(at);
+        let id = self.members[at].id;
         let (step, context) = match wish {
             MembershipChange::Add => {
                 (ChangeStep::AddVoter(id), members::member_json(id, &listed(at)))
@@ -77,14 +77,15 @@ impl Walk {
     }
 }
 
-fn listed(at: usize) -> Listed {
+/// A member as it is added.
+pub(super) fn listed(at: usize) -> Listed {
     let peer_urls = vec![url(at, 2380)];
     Listed { peer_urls, ..Listed::default() }
 }
 
 /// The initial cluster.
 pub(super) fn cluster(env: &Environment) -> Cluster {
-    let listed = |at: usize| (member_id(at), listed(at));
+    let listed = |at: usize| (first_id(at), listed(at));
     let first = 0..env.first_members();
     Cluster { id: CLUSTER, members: first.map(listed).collect(), ..Cluster::default() }
 }

@@ -46,8 +46,6 @@ pub(super) enum Requester {
     Action(Cue),
     /// A change of the membership, of this member.
     Change(MembershipChange, usize),
-    /// A damaged member, for its repair.
-    Repair(usize),
     /// The member's own archiver.
     Archiver,
 }
@@ -192,9 +190,6 @@ impl Walk {
                 };
                 self.answer(client, operation, reply);
             }
-            (Requester::Repair(damaged), Ok(reply)) => {
-                self.on_repair_reply(damaged, at, life.node.status().commit, reply);
-            }
             (Requester::Archiver, reply) => {
                 if let Some(archiver) = &mut life.archiver {
                     archiver.on_reply(self.env.now(), reply, life.node.status().applied);
@@ -206,7 +201,7 @@ impl Walk {
                 self.sampler.on_sample(state, &self.oracle, &mut self.env)?
             }
             (Requester::AnyRead, Ok(Reply::Point(view))) => self.read_anything(at, &view)?,
-            (Requester::Repair(_) | Requester::Action(_) | Requester::Change(..), Err(_))
+            (Requester::Action(_) | Requester::Change(..), Err(_))
             | (Requester::Plan | Requester::AnyRead | Requester::Sample, _) => {}
         }
         Ok(())
@@ -300,6 +295,14 @@ fn input(ticket: Ticket, call: &Call, by: Option<Identity>) -> Input {
         }
     }
     Input::Propose { proposal: proposal(ticket, request, by).expect("it is small") }
+}
+
+/// A request that is committed through the log and changes nothing.
+pub(super) fn alarms(ticket: Ticket) -> Input {
+    let request =
+        pb::InternalRaftRequest { alarm: Some(pb::AlarmRequest::default()), ..Default::default() };
+    let proposal = proposal(ticket, request, None).expect("it is small");
+    Input::Propose { proposal }
 }
 
 /// The proposal of a valid request; `None` if it is too large.

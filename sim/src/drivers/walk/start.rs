@@ -5,9 +5,8 @@ use super::disk::DiskContents;
 use super::environment::Environment;
 use super::member::Process;
 use super::recorder::RecordedNode;
-use super::repair::RepairProgress;
 use super::roster::cluster;
-use super::{Walk, member_id, member_name};
+use super::{Walk, first_id, member_name};
 use crate::judge::availability::effects::Cue;
 use crate::judge::invariants::quorum::Durable;
 use crate::judge::invariants::space::SpaceBudget;
@@ -16,7 +15,7 @@ use crate::machine::member::{compaction_pace, config_of_start, memory_of_start};
 use crate::machine::random::Random;
 use crate::run::Violation;
 use keel_core::storage::planner::Recovered;
-use keel_core::{Boot, HardState, Input, Resources};
+use keel_core::{Boot, Config, HardState, Input, NodeId, Resources};
 use keel_server::config::CompactionPace;
 use keel_wire::messages::bootstrap;
 use keel_wire::messages::convert::decode_entry;
@@ -25,6 +24,7 @@ impl Walk {
     /// Starts a member from its disk.
     pub(super) fn start(&mut self, at: usize) -> Result<(), Violation> {
         let name = member_name(at);
+        let me = self.members[at].id;
         let member = &mut self.members[at];
         if std::mem::take(&mut member.rot_due) && self.disks.rot(&mut member.device) {
             member.rotten = true;
@@ -32,7 +32,7 @@ impl Walk {
         }
         let read = match self.disks.recover(at, &mut self.members, &mut self.env) {
             DiskContents::Whole(planner, recovered) => {
-                boot(at, *recovered, &self.env).map(|boot| (planner, boot))
+                boot(at, me, *recovered, &self.env).map(|boot| (planner, boot))
             }
             DiskContents::Damaged(why) => Err(why),
             DiskContents::Nothing(why) => {
@@ -45,15 +45,13 @@ impl Walk {
             Err(why) if self.members[at].rotten => {
                 self.env.count_reached(CoveragePoint::DamageFound);
                 self.env.log_event(&format!("{name} finds its disk damaged: {why}"));
-                self.members[at].repair = Some(RepairProgress::default());
-                return self.repair(at);
+                return self.begin_repair(at);
             }
             Err(why) => return Err(Violation::new("recovery", format!("{name}: {why}"))),
         };
         if planner.is_disk_full() {
             self.env.log_event(&format!("{name} starts on a full disk"));
         }
-        let me = member_id(at);
         let member = &mut self.members[at];
         let base = boot.checkpoint.as_ref().map(|checkpoint| checkpoint.index);
         // The entries of a new cluster are not durable yet.
@@ -68,7 +66,7 @@ impl Walk {
         let old = release.happens(knobs.old);
         let now = member.clock.reading_at(self.env.now());
         let finished = self.finished.as_ref();
-        let config = config_of_start(at, member.boot, knobs);
+        let config = Config { id: me, ..config_of_start(at, member.boot, knobs) };
         let (since, version) = (self.oracle.reference().index(), config.version.clone());
         let space = SpaceBudget { since, quota: config.quota_bytes, largest_cost: 0 };
         let memory = memory_of_start(at, member.boot, knobs);
@@ -94,13 +92,13 @@ impl Walk {
 }
 
 /// The state from which a member starts.
-fn boot(at: usize, recovered: Recovered, env: &Environment) -> Result<Boot, String> {
+fn boot(at: usize, id: NodeId, recovered: Recovered, env: &Environment) -> Result<Boot, String> {
     let blank = recovered.checkpoint.is_none() && recovered.entries.is_empty();
     if blank && recovered.hard == HardState::default() {
         // The first start may have crashed before its entries were durable; then the member has
-        // promised nothing. A member that is added later starts empty, and gets everything from
+        // promised nothing. A member that is added later, or repaired, starts empty, and gets everything from
         // the leader.
-        let first = at < env.first_members();
+        let first = at < env.first_members() && id == first_id(at);
         return Ok(if first { bootstrap(&cluster(env)) } else { Boot::default() });
     }
     let entries = recovered.entries.iter().cloned().map(decode_entry);

@@ -1,9 +1,9 @@
 //! Records the timeline of a walk.
 
-use super::Walk;
 use super::bus::NetworkEvent;
 use super::environment::Environment;
 use super::members::Members;
+use super::{Walk, member_index};
 use crate::language::Scenario;
 use crate::run::{
     Clue, Delivery, MessageContent, Report, Role, SentMessage, Timeline, Violation, panic_message,
@@ -52,8 +52,8 @@ pub(super) fn record_clue(member: usize, output: &Output, env: &mut Environment)
 
 /// Records a message.
 pub(super) fn record_sent(
-    from: usize,
-    to: usize,
+    from: NodeId,
+    to: NodeId,
     what: &NetworkEvent,
     fate: Delivery,
     env: &mut Environment,
@@ -71,5 +71,11 @@ pub(super) fn record_sent(
         | NetworkEvent::Down { .. }
         | NetworkEvent::Gone { .. } => return,
     };
-    film.sent_messages.push(SentMessage { at: now, from, to, what, fate });
+    film.sent_messages.push(SentMessage {
+        at: now,
+        from: member_index(from),
+        to: member_index(to),
+        what,
+        fate,
+    });
 }

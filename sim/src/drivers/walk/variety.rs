@@ -2,7 +2,7 @@
 //! its writes do is compared with the reference, and so is what it reads.
 
 use super::serve::Requester;
-use super::{Walk, WalkEvent, member_id, member_name};
+use super::{Walk, WalkEvent, first_id, member_name};
 use crate::clients::any_request::AnyRequest;
 use crate::machine::member::url;
 use crate::run::Violation;
@@ -108,18 +108,19 @@ impl Walk {
 
     /// Sends a membership change that leaves the voters as they are: nearly all are refused.
     fn send_member_change(&mut self, at: usize) -> Result<(), Violation> {
-        // The initial members are members or removed ones for ever.
+        // The initial ids are members or removed ones for ever.
         let any =
             usize::try_from(self.variety.below(self.env.knobs().members)).expect("it is small");
-        let (id, first) = (member_id(any), url(0, 2380));
+        let (id, first) = (first_id(any), url(0, 2380));
         let with =
             |id, peer_urls| members::member_json(id, &Member { peer_urls, ..Member::default() });
         let (step, context) = match self.variety.below(6) {
             0 => (ChangeStep::AddVoter(id), with(id, vec![url(any, 2381)])),
             1 => (ChangeStep::AddVoter(id), members::promotion(id)),
-            // Without spare members none is removed, so the URL stays in use.
+            // Without spare members, one of these URLs is always in use.
             2 if self.env.knobs().spare == 0 => {
-                (ChangeStep::AddVoter(STRANGER), with(STRANGER, vec![first]))
+                let urls = (0..self.env.first_members()).map(|member| url(member, 2380)).collect();
+                (ChangeStep::AddVoter(STRANGER), with(STRANGER, urls))
             }
             3 => (ChangeStep::Update(id), with(id, vec![url(any, 2380), url(0, 2381)])),
             4 => (ChangeStep::Update(STRANGER), with(STRANGER, vec![first])),
@@ -143,7 +144,7 @@ impl Walk {
                 self.propose_alarm(
                     at,
                     pb::alarm_request::AlarmAction::Activate,
-                    member_id(member),
+                    self.members[member].id,
                     kind,
                 )?;
             }

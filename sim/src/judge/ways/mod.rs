@@ -37,8 +37,6 @@ pub enum Way {
     /// `snapshot save` and `snapshot restore`. That begins a new log with other members, and
     /// forgets the removed ones.
     Restore,
-    /// `--self-repair`.
-    Repair,
     /// Into an archive's snapshot and runs.
     Archive,
     /// Into files that a start refuses, and back by `snapshot salvage`.
@@ -47,13 +45,12 @@ pub enum Way {
 
 impl Way {
     /// All ways.
-    pub const ALL: [Way; 8] = [
+    pub const ALL: [Way; 7] = [
         Way::Files,
         Way::Snapshot,
         Way::MendedSnapshot,
         Way::EtcdDirectory,
         Way::Restore,
-        Way::Repair,
         Way::Archive,
         Way::Salvage,
     ];

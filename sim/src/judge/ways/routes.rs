@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use hyper::body::Body as _;
 use keel_core::archive::{decode_run, encode_run};
 use keel_core::members::{Cluster, Member};
-use keel_core::node::{Named, reborn, repaired};
+use keel_core::node::reborn;
 use keel_core::raft::{Body, Configuration, Message};
 use keel_core::storage::disk::{File, Lane};
 use keel_core::storage::planner::{FileOptions, Recovery, Salvaged, salvage};
@@ -44,11 +44,6 @@ pub(super) fn send(way: Way, sample: Sample<'_>) -> Result<Boot, String> {
         }
         Way::EtcdDirectory => through_etcd(sample),
         Way::Restore => into_new_cluster(sample),
-        Way::Repair => {
-            let (write, state) = repaired(sample.member(), saved(state)?, &Named::default())?;
-            let boot = through_files(sample, write, state)?;
-            Ok(Boot { hard: hard(sample), entries: sample.following.to_vec(), ..boot })
-        }
         Way::Archive => through_archive(sample),
         Way::Salvage => through_salvage(sample),
     }

@@ -9,7 +9,7 @@ use super::client::Clients;
 use super::environment::Environment;
 use super::member::Process;
 use super::members::Members;
-use super::{member_id, member_index, member_name};
+use super::{member_index, member_name};
 use crate::judge::invariants::committed::CommittedHistory;
 use crate::judge::invariants::durability::Leaders;
 use crate::judge::invariants::logs::Logs;
@@ -71,9 +71,9 @@ impl Oracle {
         match output {
             Output::Send { to, message } => {
                 members[at].promises.record_message(*to, message);
-                self.leaders.check_message_term(member_id(at), message)?;
+                self.leaders.check_message_term(members[at].id, message)?;
                 self.check_message(at, life, &message.body, members, env)?;
-                if env.knobs().starts_as_shadow(at) && is_learner(at, life) {
+                if env.knobs().starts_as_shadow(at) && is_learner(members[at].id, life) {
                     shadow::check_message(&member_name(at), message)?;
                 }
             }
@@ -87,7 +87,7 @@ impl Oracle {
                     self.committed(life, write.hard.map_or(Index(0), |hard| hard.commit), members)?;
                 }
                 self.note_own_alarms(
-                    at,
+                    members[at].id,
                     life,
                     write.entries.iter().map(|entry| &entry.payload),
                     env,
@@ -111,7 +111,7 @@ impl Oracle {
                 self.once.check_applied_once(batch.view.index, |index| log.term(index))?;
                 self.quorum.applied(batch.view.index)?;
                 self.advance_reference(at, batch.view.index, clients, members, env)?;
-                self.committed_history.record_batch(member_id(at), batch, env.now())?;
+                self.committed_history.record_batch(members[at].id, batch, env.now())?;
                 life.unwritten.check_applied(&member_name(at), &batch.events)?;
             }
             Output::Note(Note::Committed { index }) => self.committed(life, *index, members)?,
@@ -123,7 +123,7 @@ impl Oracle {
                     Note::StateInstalled { .. } => life.unwritten.replace_state(),
                     _ => {}
                 }
-                life.own_alarm.on_note(member_id(at), note);
+                life.own_alarm.on_note(members[at].id, note);
                 self.check_decision(at, life, note, clients, env)?;
                 self.note(at, note, members, env)?;
             }
@@ -143,7 +143,7 @@ impl Oracle {
     ) -> Result<(), Violation> {
         match body {
             Body::Propose { payloads } => {
-                self.note_own_alarms(at, life, payloads.iter(), env);
+                self.note_own_alarms(members[at].id, life, payloads.iter(), env);
                 Ok(())
             }
             Body::Heartbeat { .. } if life.published.cluster.voters().count() > 1 => {
@@ -164,7 +164,7 @@ impl Oracle {
         if !self.quorum.is_above_commit(index) {
             return Ok(());
         }
-        let disk = |id: NodeId| members.get(member_index(id)).map(|member| &member.durable);
+        let disk = |id: NodeId| members.with_id(id).map(|member| &member.durable);
         let (before, now) = (&life.published.cluster, life.node.view().cluster);
         // The member may have left the term of the commit within the same turn.
         let term = life.led.unwrap_or(life.node.status().term);
@@ -181,7 +181,7 @@ impl Oracle {
         match note {
             Note::BecameCandidate { term } => self.leaders.record_campaign(*term),
             Note::BecameLeader { term } => {
-                self.leaders.record_leader(member_id(at), *term)?;
+                self.leaders.record_leader(members[at].id, *term)?;
                 self.quorum.check_elected_log(*term, &members[at].durable)?;
                 env.count_reached(CoveragePoint::Elected);
                 env.log_event(&format!("{} leads in term {}", member_name(at), term.0));
@@ -233,20 +233,20 @@ impl Oracle {
     }
 }
 
-fn is_learner(at: usize, life: &Process) -> bool {
-    life.node.view().cluster.members.get(&member_id(at)).is_some_and(|it| it.learner)
+fn is_learner(id: NodeId, life: &Process) -> bool {
+    life.node.view().cluster.members.get(&id).is_some_and(|it| it.learner)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::drivers::walk::Walk;
+    use crate::drivers::walk::{Walk, first_id};
     use crate::language::{Knobs, Scenario};
 
     #[test]
     fn a_member_that_refuses_another_ones_word_is_seen() {
         let mut world = Walk::new(Scenario::without_actions(Knobs::miniature()));
-        let note = Note::PeerRefused { peer: member_id(1), why: "it cuts what is committed" };
+        let note = Note::PeerRefused { peer: first_id(1), why: "it cuts what is committed" };
         assert!(world.oracle.note(0, &note, &world.members, &mut world.env).is_err());
     }
 }

@@ -65,7 +65,7 @@ impl Oracle {
             return Ok(());
         };
         let at = member_index(member);
-        if env.has_issued(proposal.ticket) || members[at].removal_requested {
+        if env.has_issued(proposal.ticket) || members.may_be_removed(member) {
             return Ok(());
         }
         if action == AlarmAction::Activate {

@@ -4,8 +4,8 @@ use super::Oracle;
 use crate::drivers::walk::client::Clients;
 use crate::drivers::walk::environment::Environment;
 use crate::drivers::walk::member::Process;
+use crate::drivers::walk::member_name;
 use crate::drivers::walk::members::Members;
-use crate::drivers::walk::{member_id, member_name};
 use crate::language::CoveragePoint;
 use crate::run::Violation;
 use crate::run::history::Call;
@@ -51,13 +51,13 @@ impl Oracle {
     /// its leader.
     pub(in crate::drivers::walk) fn note_own_alarms<'a>(
         &mut self,
-        at: usize,
+        member: NodeId,
         life: &mut Process,
         payloads: impl Iterator<Item = &'a Payload>,
         env: &Environment,
     ) {
         let (action, kind) = (AlarmAction::Activate, Some(AlarmKind::NoSpace));
-        let alarm = Command::Alarm { action, member: member_id(at), kind };
+        let alarm = Command::Alarm { action, member, kind };
         for payload in payloads {
             let Payload::Command(proposal) = payload else { continue };
             // A node draws the tickets of its own proposals at random.
