@@ -69,7 +69,6 @@ const RARE: &[Mutant] = &[
     Mutant::ReadsBeforeFirstCommit,
     Mutant::JoinsReadRound,
     Mutant::InstallsAtPoll,
-    Mutant::LearnerLimitOfToday,
     Mutant::ReplayRaisesNoSpace,
     Mutant::CheckpointUndoesRenewal,
     Mutant::PageCacheTrusted,

@@ -137,6 +137,7 @@ impl Node {
 
     pub(super) fn admit_forwarded(&mut self, from: NodeId, term: Term, mut payloads: Vec<Payload>) {
         payloads.retain(|payload| !self.removes_connected_member(payload));
+        payloads.iter_mut().for_each(|payload| self.limit_rejoining_learner(payload));
         self.hold_forwarded_change(from, term, &mut payloads);
         self.held.hold_back(from, term, &mut payloads, &self.raft);
         if payloads.is_empty() {

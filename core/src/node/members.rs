@@ -28,6 +28,18 @@ impl Node {
         self.propose_change(ticket, bytes, change);
     }
 
+    /// Writes this member's limit into the change by which a learner replaces its id, which has no ticket. Without a
+    /// limit, each member would decide by its own flag, and offline tools would admit a learner that was refused.
+    pub(super) fn limit_rejoining_learner(&self, payload: &mut Payload) {
+        if let Payload::Change { bytes, change } = payload
+            && change.ticket == Ticket::default()
+            && change_fields::needs_learner_limit(change)
+            && change_fields::learner_limit(bytes).is_none()
+        {
+            *bytes = change_fields::with_learner_limit(bytes, self.config.learners_max);
+        }
+    }
+
     /// Checks a membership change and proposes it. A retry is checked, too: the members may be others by
     /// then.
     pub(super) fn propose_change(&mut self, ticket: Ticket, bytes: Bytes, change: Arc<Change>) {
