@@ -284,7 +284,7 @@ actions! {
 }
 
 /// The knobs that are read throughout a run, and so can be changed during it.
-pub(super) const CHANGEABLE_KNOBS: [&str; 12] = [
+pub(super) const CHANGEABLE_KNOBS: [&str; 11] = [
     "delay",
     "drop",
     "duplicate",
@@ -296,7 +296,6 @@ pub(super) const CHANGEABLE_KNOBS: [&str; 12] = [
     "store-faults",
     "store-losses",
     "store-refuses",
-    "compressing",
 ];
 
 impl Action {

@@ -161,8 +161,6 @@ knobs! {
     "compact-pause", compact_pause: Duration as Duration = Duration::ZERO, on SIMULATED;
     /// How far an archive of the cluster may be behind; zero means that there is none.
     "archive", archive: Duration as Duration = Duration::ZERO, on CORE | AUTOPILOT;
-    /// Share of starts in which a member knows the archive's compressed format.
-    "compressing", compressing: u64 as PerMille = 0, on CORE;
     /// Whether the deployment has an `--autopilot-name`: 0 or 1.
     "named", named: u64 as u64 = 1, in 0..=1, on AUTOPILOT | PRIMITIVE;
     /// Whether the operator takes only primitive steps on machines: 0 or 1.

@@ -113,10 +113,7 @@ impl SharedArchive {
             Some(task) => match self.request(task, wrong, (date, before))? {
                 Response::Result(result) => archiver.planner.done(now, result),
                 Response::Page(objects) => archiver.planner.listed_page(now, objects),
-                Response::Created(size) => {
-                    archiver.planner.created(now, size);
-                    self.film_compression(at, env);
-                }
+                Response::Created(size) => archiver.planner.created(now, size),
             },
         }
         archiver.check_age(now, date)?;
@@ -131,18 +128,6 @@ impl SharedArchive {
             on_archive_event(at, event, env);
         }
         Ok(question)
-    }
-
-    /// Only the sizes of objects depend on it, so no event shows it.
-    fn film_compression(&self, at: usize, env: &mut Environment) {
-        let (now, count) = (env.now(), self.store.compressed.len());
-        if let Some(timeline) = env.timeline().filter(|_| count > 0) {
-            timeline.log_lines.push((
-                now,
-                at,
-                format!("the archive has {count} compressed objects"),
-            ));
-        }
     }
 
     /// Carries out a request, and checks what it claims and what it leaves. What is older than `before` may go.
@@ -391,9 +376,9 @@ pub(super) fn start_archiver(at: usize, members: &mut Members, env: &mut Environ
     }
     let Some(life) = &mut member.running_process else { return };
     let mut setting = Random::stream(env.knobs().seed, &format!("format {at} {}", member.boot));
-    let format = match setting.happens(env.knobs().compressing) {
-        true => ArchiveFormat::Compressed,
-        false => ArchiveFormat::Plain,
+    let format = match setting.happens(env.knobs().flags) {
+        true => *setting.pick(&[ArchiveFormat::Plain, ArchiveFormat::Compressed]),
+        false => ArchiveFormat::Compressed,
     };
     life.archiver = Some(Archiver::new(interval, member.id, format, now));
     life.planner.hold_log(Index(0), env.knobs().segment * SEGMENTS_MAX);
@@ -402,7 +387,7 @@ pub(super) fn start_archiver(at: usize, members: &mut Members, env: &mut Environ
 }
 
 /// Whether it is a member's turn to write the archive: the leader's, or that of the first one that
-/// follows it if its release has no archives.
+/// follows it if it acts as etcd does.
 fn writes_archive(at: usize, members: &Members) -> bool {
     let leader_of = |at: usize| {
         let process = members[at].running_process.as_ref()?;

@@ -219,14 +219,13 @@ fn with_features(knobs: Knobs) -> Knobs {
     if random.happens(50) { in_slow_motion(knobs) } else { knobs }
 }
 
-/// What the store of an archive does besides failing, and whether members compress for it.
+/// What the store of an archive does besides failing.
 fn with_wayward_store(knobs: Knobs) -> Knobs {
     let mut random = Random::stream(knobs.seed, "store");
     Knobs {
         store_losses: *random.pick(&[0, 0, 5, 30]),
         store_refuses: *random.pick(&[0, 0, 0, 0, 0, 0, 1, 2, 4, 4]),
         stranger: *random.pick(&[0, 30]),
-        compressing: *random.pick(&[0, 800, 1000, 1000]),
         ..knobs
     }
 }
