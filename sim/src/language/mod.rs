@@ -26,7 +26,8 @@ pub(crate) use parse::mutant_named;
 pub use platform::{Level, Platform};
 pub(crate) use reference::abilities;
 pub use reference::{internal_reference, reference};
-pub use value::{Hosts, Rights, Share, Size, Span, Target};
+pub(crate) use value::Span;
+pub use value::{Hosts, Rights, Share, Size, Target};
 
 use keel_core::mutant::Mutant;
 use snapshot::SnapshotFile;

@@ -80,7 +80,7 @@ impl Value for Duration {
 
 /// A duration as scenarios print it: in the largest unit that gives a whole number.
 #[derive(Clone, Copy, Debug)]
-pub struct Span(pub Duration);
+pub(crate) struct Span(pub(crate) Duration);
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -21,7 +21,7 @@ pub(crate) const HUNG_DISK_POLL: Duration = Duration::from_millis(20);
 
 /// The files of one disk. A clone is a copy.
 #[derive(Debug, Default)]
-pub struct EtcdDevice(SharedFiles);
+pub(crate) struct EtcdDevice(SharedFiles);
 
 #[derive(Clone, Debug, Default)]
 struct SharedFiles(Arc<Mutex<Files>>);
@@ -57,7 +57,7 @@ impl Clone for EtcdDevice {
 impl EtcdDevice {
     /// The files as a process uses them, whose jobs take so long.
     #[must_use]
-    pub fn open(&self, takes: Duration) -> Arc<dyn EtcdFiles> {
+    pub(crate) fn open(&self, takes: Duration) -> Arc<dyn EtcdFiles> {
         self.0.files().takes = takes;
         Arc::new(self.0.clone())
     }
@@ -76,7 +76,7 @@ impl EtcdDevice {
 
     /// The files that have their names, and their contents.
     #[must_use]
-    pub fn contents(&self) -> BTreeMap<EtcdFile, Bytes> {
+    pub(crate) fn contents(&self) -> BTreeMap<EtcdFile, Bytes> {
         self.0
             .files()
             .named
@@ -87,13 +87,13 @@ impl EtcdDevice {
 
     /// Whether etcd's database is there.
     #[must_use]
-    pub fn has_database(&self) -> bool {
+    pub(crate) fn has_database(&self) -> bool {
         self.0.files().named.contains_key(&EtcdFile::Database)
     }
 
     /// The disk after a repair has set everything aside: the marker stays.
     #[must_use]
-    pub fn emptied(&self) -> EtcdDevice {
+    pub(crate) fn emptied(&self) -> EtcdDevice {
         let emptied = self.clone();
         let mut files = emptied.0.files();
         files.named.retain(|file, _| *file == EtcdFile::Marker);
@@ -103,7 +103,7 @@ impl EtcdDevice {
     }
 
     /// Makes the next start take the files for those that an etcd has left.
-    pub fn forget_import(&self) {
+    pub(crate) fn forget_import(&self) {
         let mut files = self.0.files();
         if files.named.contains_key(&EtcdFile::Database) {
             files.named.insert(EtcdFile::Marker, EtcdImage::default());
@@ -111,7 +111,7 @@ impl EtcdDevice {
     }
 
     /// Lets the power fail at the n-th operation from now.
-    pub fn lose_power_in(&self, nth: u64) {
+    pub(crate) fn lose_power_in(&self, nth: u64) {
         self.0.files().power_left = Some(nth);
     }
 
@@ -122,19 +122,19 @@ impl EtcdDevice {
 
     /// Whether the power has failed.
     #[must_use]
-    pub fn has_lost_power(&self) -> bool {
+    pub(crate) fn has_lost_power(&self) -> bool {
         self.0.files().power_left == Some(0)
     }
 
     /// The process ends: the page cache survives.
-    pub fn lose_process(&self) {
+    pub(crate) fn lose_process(&self) {
         let mut files = self.0.files();
         files.temporary.clear();
         files.power_left = None;
     }
 
     /// The power fails.
-    pub fn lose_power(&self, random: &mut Random) {
+    pub(crate) fn lose_power(&self, random: &mut Random) {
         self.lose_process();
         for EtcdImage { visible, durable, .. } in self.0.files().named.values_mut() {
             durable.resize(visible.len(), 0);

@@ -15,7 +15,7 @@ const TTL_MIN: i64 = 2;
 /// # Errors
 ///
 /// The first part that differs.
-pub fn same_state(expected: &Checkpoint, found: &Checkpoint) -> Result<(), String> {
+pub(crate) fn same_state(expected: &Checkpoint, found: &Checkpoint) -> Result<(), String> {
     same_except_keys(expected, found)?;
     let (expected, found) = (compacted(&expected.kv)?, compacted(&found.kv)?);
     same_items("the history", expected.records(), found.records())?;

@@ -15,17 +15,17 @@ mod tests;
 
 use crate::run::Violation;
 use compare::same_except_keys;
-pub use compare::same_state;
+pub(crate) use compare::same_state;
 use keel_core::archive::without_token;
 use keel_core::node::{EntryReplay, still};
 use keel_core::store::mvcc::Store;
 use keel_core::{Boot, Checkpoint, Entry, NodeId, RawEntry, Restored};
-pub use routes::as_snapshot;
+pub(crate) use routes::as_snapshot;
 use std::sync::Arc;
 
 /// A way by which a state reaches a member or a tool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub(crate) enum Way {
     /// Into state files and a log, and back by recovery.
     Files,
     /// As a leader's snapshot.
@@ -45,7 +45,7 @@ pub enum Way {
 
 impl Way {
     /// All ways.
-    pub const ALL: [Way; 7] = [
+    pub(crate) const ALL: [Way; 7] = [
         Way::Files,
         Way::Snapshot,
         Way::MendedSnapshot,
@@ -57,14 +57,14 @@ impl Way {
 
     /// The way that a random number chooses.
     #[must_use]
-    pub fn chosen_by(number: u64) -> Way {
+    pub(crate) fn chosen_by(number: u64) -> Way {
         Way::ALL[usize::try_from(number % Way::ALL.len() as u64).expect("there are few ways")]
     }
 }
 
 /// A member's state, and what follows it.
 #[derive(Clone, Copy, Debug)]
-pub struct Sample<'a> {
+pub(crate) struct Sample<'a> {
     /// The state.
     pub state: &'a Arc<Checkpoint>,
     /// The committed entries after it, without a gap. There may be none.
@@ -85,7 +85,7 @@ impl Sample<'_> {
 /// # Errors
 ///
 /// The first part that differs, or the error of a step.
-pub fn check(way: Way, sample: Sample<'_>) -> Result<(), Violation> {
+pub(crate) fn check(way: Way, sample: Sample<'_>) -> Result<(), Violation> {
     if sample.state.cluster.members.is_empty() {
         return Ok(());
     }

@@ -110,7 +110,7 @@ fn to_follower(sample: Sample<'_>, config: Configuration) -> Result<Boot, String
 /// # Errors
 ///
 /// Why the follower refuses it.
-pub fn as_snapshot(state: &Checkpoint) -> Result<Restored, String> {
+pub(crate) fn as_snapshot(state: &Checkpoint) -> Result<Restored, String> {
     sent(state, state.config.clone())
 }
 

@@ -192,7 +192,7 @@ fn range(sector: usize, seen: &[u8]) -> std::ops::Range<usize> {
 
 /// Why an operation failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// The device has no space left.
     Full,
     /// The device fails permanently.
@@ -201,7 +201,7 @@ pub enum Fault {
 
 /// One member's disk.
 #[derive(Clone, Debug, Default)]
-pub struct Device {
+pub(crate) struct Device {
     files: BTreeMap<File, Image>,
     /// Unpublished files, under their temporary names. They are lost with the process.
     unpublished: BTreeMap<File, Image>,
@@ -232,7 +232,7 @@ pub struct Device {
 
 impl Device {
     /// Ends all faults except ignored syncs.
-    pub fn clear_faults(&mut self) {
+    pub(crate) fn clear_faults(&mut self) {
         (self.broken, self.truncates_next_write) = (false, false);
         self.etcds.cancel_power_loss();
         self.free();
@@ -259,7 +259,7 @@ impl Device {
 
     /// The space for new files, in bytes.
     #[must_use]
-    pub fn free_bytes(&self) -> u64 {
+    pub(crate) fn free_bytes(&self) -> u64 {
         match self.size {
             _ if self.full => 0,
             Some(size) => size.saturating_sub(self.used_bytes()),
@@ -277,13 +277,13 @@ impl Device {
     /// An empty disk that replaces this one. It stays full if this one is, so that a member may
     /// have to wait.
     #[must_use]
-    pub fn emptied(&self) -> Device {
+    pub(crate) fn emptied(&self) -> Device {
         let (etcds, note) = (self.etcds.emptied(), self.note.clone());
         Device { full: self.full, size: self.size, etcds, note, ..Device::default() }
     }
 
     /// Empties the disk, and keeps its files elsewhere.
-    pub fn set_aside(&mut self) {
+    pub(crate) fn set_aside(&mut self) {
         let mut former = std::mem::replace(self, self.emptied());
         self.quarantine = std::mem::take(&mut former.quarantine);
         self.quarantine.add(former);
@@ -291,7 +291,7 @@ impl Device {
     }
 
     /// Undoes that, unless the disk has files again.
-    pub fn take_back(&mut self) {
+    pub(crate) fn take_back(&mut self) {
         self.take_back_copy(self.quarantine.last_number());
     }
 
@@ -333,7 +333,7 @@ impl Device {
     }
 
     /// Removes all files but etcd's.
-    pub fn remove_own_files(&mut self) {
+    pub(crate) fn remove_own_files(&mut self) {
         for (file, image) in std::mem::take(&mut self.files) {
             self.mappings.unlink(file, image.len as u64);
         }
@@ -348,7 +348,7 @@ impl Device {
     ///
     /// The injected fault. The data that a failed sync covered is lost, in the page cache as well:
     /// kernels that keep showing it are not simulated.
-    pub fn execute_op(&mut self, op: &DiskOp) -> Result<(), Fault> {
+    pub(crate) fn execute_op(&mut self, op: &DiskOp) -> Result<(), Fault> {
         match op {
             DiskOp::Allocate { len, .. } if *len > self.free_bytes() => return Err(Fault::Full),
             DiskOp::Allocate { file, len } => {
@@ -401,14 +401,14 @@ impl Device {
     }
 
     /// The process ends: the page cache survives.
-    pub fn lose_process(&mut self) {
+    pub(crate) fn lose_process(&mut self) {
         self.unpublished.clear();
         self.mappings = Mappings::default();
         self.etcds.lose_process();
     }
 
     /// The power fails while `under_way` is being carried out.
-    pub fn lose_power(&mut self, under_way: &[DiskOp], random: &mut Random) {
+    pub(crate) fn lose_power(&mut self, under_way: &[DiskOp], random: &mut Random) {
         // A directory entry that is being changed is afterwards the old one or the new one.
         let renames = |op: &&DiskOp| matches!(op, DiskOp::Publish { .. } | DiskOp::Remove { .. });
         for op in under_way.iter().filter(renames) {
@@ -442,7 +442,7 @@ impl Device {
     }
 
     /// The device writes dirty sectors by itself, as real ones may at any time.
-    pub fn write_back_early(&mut self, random: &mut Random) {
+    pub(crate) fn write_back_early(&mut self, random: &mut Random) {
         for image in self.files.values_mut().filter(|image| !image.dirty.is_empty()) {
             image.write_back_early(random);
         }
@@ -451,7 +451,7 @@ impl Device {
     /// Flips one bit of old data; returns false if there is none. What the last sync of a segment has
     /// covered is left alone: damage there cannot be distinguished from a torn write. In an idle log
     /// that is only the seal.
-    pub fn rot_somewhere(&mut self, random: &mut Random) -> bool {
+    pub(crate) fn rot_somewhere(&mut self, random: &mut Random) -> bool {
         let old = |(file, image): (&File, &Image)| {
             let end = match file {
                 File::Segment(_) => image.last_synced,
@@ -471,13 +471,13 @@ impl Device {
     }
 
     /// Flips one bit of a published file; returns false if there is no such file.
-    pub fn rot(&mut self, file: File, at: usize, bit: u8) -> bool {
+    pub(crate) fn rot(&mut self, file: File, at: usize, bit: u8) -> bool {
         self.files.get_mut(&file).is_some_and(|image| image.rot(at, bit))
     }
 
     /// The published files and their lengths.
     #[must_use]
-    pub fn list(&self) -> Vec<(File, u64)> {
+    pub(crate) fn list(&self) -> Vec<(File, u64)> {
         self.files.iter().map(|(file, image)| (*file, image.len as u64)).collect()
     }
 
@@ -487,7 +487,7 @@ impl Device {
     ///
     /// If the file does not exist: readers must list the files first.
     #[must_use]
-    pub fn read_whole(&mut self, file: File) -> Bytes {
+    pub(crate) fn read_whole(&mut self, file: File) -> Bytes {
         let image = self.files.get_mut(&file).expect("only listed files are read");
         image.upto(image.len);
         Bytes::from_owner(Shared(Arc::clone(&image.visible_bytes)))
@@ -499,7 +499,7 @@ impl Device {
     ///
     /// If the file does not exist: readers must list the files first.
     #[must_use]
-    pub fn read(&self, file: File, from: u64, len: u64) -> Bytes {
+    pub(crate) fn read(&self, file: File, from: u64, len: u64) -> Bytes {
         let image = &self.files[&file];
         let from = usize::try_from(from).expect("it is within the file");
         let end = from + usize::try_from(len).expect("it is within the file");
