@@ -3,7 +3,7 @@
 use keel_core::raft::{Body, Message};
 use keel_sim::Scenario;
 use keel_sim::internal::{Delivery, Leak, MessageContent, Role, SentMessage, run_twice};
-use keel_sim::scenario::CoveragePoint;
+use keel_sim::scenario::{CoveragePoint, Level};
 use keel_wire::messages::pb::etcdserverpb as pb;
 use std::fs;
 use std::process::Command;

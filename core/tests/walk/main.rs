@@ -17,9 +17,7 @@ use keel_core::command::Command;
 use keel_core::raft::{
     Body, Change, ChangeStep, Configuration, Message, Raft, RaftOptions, Ready, Start,
 };
-use keel_core::{
-    Entry, HardState, Index, Instant, Mark, NodeId, Payload, Proposal, Term, Ticket, Write,
-};
+use keel_core::{Entry, HardState, Index, Instant, Mark, NodeId, Payload, Proposal, Ticket, Write};
 use pace::Pace;
 use safety::Safety;
 use std::collections::{BTreeMap, BTreeSet};
