@@ -47,7 +47,10 @@ fn hub(store: &Store, watches: u64, keys: impl Fn(u64) -> Keys, start: i64) -> H
             hub.step(Instant(0), HubInput::Credit { stream, bytes: usize::MAX / 4 });
         }
         let watch = Watch { keys: Some(keys(number)), start, ..Watch::default() };
-        hub.create_permitted(Instant(0), stream, watch, WatchPermit::anonymous(hub.view()));
+        hub.step(
+            Instant(0),
+            HubInput::Create { stream, watch, permit: WatchPermit::anonymous(hub.view()) },
+        );
     }
     hub
 }

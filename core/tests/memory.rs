@@ -10,12 +10,13 @@ use keel_core::storage::disk::{File, Lane};
 use keel_core::storage::disk_budget::FreeSpace;
 use keel_core::storage::state::StateEncoder;
 use keel_core::store::lease::{LeaseRecord, Lessor};
-use keel_core::store::mvcc::{Chunk, Compaction, Import, RestoredStore, Store};
+use keel_core::store::mvcc::{Chunk, ChunkRun, Compaction, Import, RestoredStore, Store};
 use keel_core::{
     Boot, Checkpoint, Command, Entry, HardState, Index, Input, Instant, Keys, LeaseId, Mark, Node,
     NodeId, Output, Payload, Planner, Proposal, RawEntry, Resources, Restored, SpillBatch, Term,
     Ticket, Write,
 };
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,6 +55,24 @@ fn mapped<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Bytes {
     file
 }
 
+/// Copies of chunks in one such file.
+fn in_file(chunks: impl Iterator<Item = Chunk>) -> Vec<Chunk> {
+    let (mut file, mut places) = (Vec::new(), Vec::new());
+    opt_out(|| {
+        for Chunk { number, version, bytes } in chunks {
+            places.push((number, version, file.len()..file.len() + bytes.len()));
+            file.extend_from_slice(&bytes);
+        }
+    });
+    let run = ChunkRun::new(Bytes::from_static(file.leak()));
+    let copy = |(number, version, place): &(_, _, Range<usize>)| Chunk {
+        number: *number,
+        version: *version,
+        bytes: run.chunk(place.clone()),
+    };
+    places.leak().iter().map(copy).collect()
+}
+
 /// A store of random keys, the worst case for a start. So many eighths of them have a second version.
 fn files(keys: u64, lease: LeaseId, eighths: u64) -> RestoredStore {
     let mut store = Store::new();
@@ -63,7 +82,7 @@ fn files(keys: u64, lease: LeaseId, eighths: u64) -> RestoredStore {
     }
     let view = store.view();
     RestoredStore {
-        chunks: view.chunks().map(|it| (it.number, mapped([&*it.bytes]))).collect(),
+        chunks: in_file(view.chunks()).into_iter().map(|it| (it.number, it.bytes)).collect(),
         tail: view.tail(),
         dead: view.dead(),
         revision: view.revision(),
@@ -113,7 +132,7 @@ struct Follower {
 
 impl Follower {
     fn start(boot: Boot) -> Follower {
-        let resources = Resources::new(BUDGET, false).spilling();
+        let resources = Resources::new(BUDGET, false);
         let node = Node::with_resources(idle_config(ME, 0), boot, 1, Instant(0), resources);
         let stored_chunks = node.view().kv.chunks_end();
         Follower { node, spill: None, has_disk_space: true, stored_chunks }
@@ -129,8 +148,7 @@ impl Follower {
                 Output::Spill(batch) => assert!(self.spill.replace(batch).is_none()),
                 Output::Store { mark, checkpoint } if self.has_disk_space => {
                     let new = checkpoint.kv.chunks_from(self.stored_chunks);
-                    let chunks =
-                        new.map(|it| Chunk { bytes: mapped([&*it.bytes]), ..it }).collect();
+                    let chunks = in_file(new);
                     self.stored_chunks = checkpoint.kv.chunks_end();
                     self.node.step(Instant(0), Input::Stored { mark, chunks });
                 }
@@ -223,8 +241,8 @@ fn aged(chunks: u64, fill: impl Fn(&mut Store, u64)) -> u64 {
             is_stored |= planner.done(plan.id).stored.is_some();
         }
         assert!(is_stored);
-        for chunk in store.view().chunks() {
-            store.adopt(&Chunk { bytes: mapped([&*chunk.bytes]), ..chunk });
+        for chunk in in_file(store.view().chunks()) {
+            store.adopt(&chunk);
         }
         assert!(store.usage().keys >= chunks);
         kept = Some((store, planner));
@@ -235,7 +253,7 @@ fn aged(chunks: u64, fill: impl Fn(&mut Store, u64)) -> u64 {
 #[test]
 fn a_key_that_stays_among_others_that_change_or_go_takes_little() {
     /// Its place in the index, and its chunk's in the tables of the store and the planner.
-    const LONE_KEY_BYTES: u64 = 205;
+    const LONE_KEY_BYTES: u64 = 150;
     fn put(store: &mut Store, key: String) {
         store.put(&Put { key: key.into(), ..Put::default() }, &|_| true).expect("a plain put");
     }
@@ -374,7 +392,7 @@ fn an_import_takes_no_more_than_a_start() {
             for stored in view.records() {
                 import.push(stored.revision, false, &stored.record).expect("they are in order");
                 for chunk in import.take_sealed() {
-                    import.adopt(&Chunk { bytes: mapped([&*chunk.bytes]), ..chunk });
+                    import.adopt(&Chunk { bytes: mapped([&*chunk.bytes]).into(), ..chunk });
                 }
             }
             assert_eq!(import.finish(1, -1).usage(), view.usage());

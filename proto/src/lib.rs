@@ -26,6 +26,7 @@
 //! |---|---|---|
 //! | `name=url,name=url` | the members and the id of a cluster | [`messages::initial_cluster`] |
 //! | that cluster | the `Boot` of a member without data | [`bootstrap`] |
+//! | a client's request | a `Proposal`, with etcd's default limits | [`messages::convert::propose_request`] |
 //! | a client's request | a `Command`, after etcd's checks | [`messages::convert::request`] |
 //! | a command and its request | a `Proposal`, with the bytes of its entry | [`messages::convert::propose`] |
 //! | a `Reply` | the client's response | [`messages::convert::response`] |
@@ -34,20 +35,18 @@
 //! | a `RawEntry` from the disk | an `Entry` | [`messages::convert::decode_entry`] |
 //! | a raft `Message` | etcd's message, and back | [`messages::raft::encode`], [`messages::raft::decode`] |
 //!
-//! This is the way of a put into the log:
+//! `proto/examples/threads` is a whole runtime. This is the way of a put into the log:
 //!
 //! ```
-//! use keel_core::{Command, Ticket};
-//! use keel_proto::messages::convert::{propose, request};
+//! use keel_core::Ticket;
+//! use keel_proto::messages::convert::propose_request;
 //! use keel_proto::messages::pb::etcdserverpb::{InternalRaftRequest, PutRequest};
 //! use prost::Message;
 //!
-//! # fn main() -> Result<(), tonic::Status> {
+//! # fn main() -> Result<(), keel_proto::messages::DecodeError> {
 //! let put = PutRequest { key: "greeting".into(), value: "hello".into(), ..Default::default() };
-//! let command = Command::Put(request::put(put.clone())?);
 //! let logged = InternalRaftRequest { put: Some(put.clone()), ..Default::default() };
-//! // No user has asked, and the entry may have a mebibyte.
-//! let proposal = propose(Ticket(1), command, logged, None, 1 << 20)?;
+//! let proposal = propose_request(Ticket(1), logged)?;
 //!
 //! // The entry has the bytes that etcd would write.
 //! assert_eq!(InternalRaftRequest::decode(proposal.bytes).map(|entry| entry.put), Ok(Some(put)));
@@ -64,10 +63,9 @@ pub use keel_wire::messages::bootstrap;
 
 /// etcd's messages and clients, and their conversion to and from the core's types.
 pub mod messages {
-    pub use keel_wire::messages::{API_VERSION, CLUSTER_VERSION, DecodeError, VERSION, bootstrap};
     pub use keel_wire::messages::{
-        autopilot, codec, convert, grpc_call, ids, initial_cluster, members, pb, raft, refusal,
-        txn, urls, v2_store, wire,
+        API_VERSION, CLUSTER_VERSION, DecodeError, VERSION, autopilot, bootstrap, codec, convert,
+        grpc_call, ids, initial_cluster, members, pb, raft, refusal, txn, urls, v2_store, wire,
     };
 }
 

@@ -88,14 +88,7 @@ impl Hand {
         let dir = std::env::temp_dir().join(format!("keel-sim-{name}-{}", std::process::id()));
         fs::create_dir_all(&dir).expect("a folder can be made");
         let mut state = Writer::new();
-        RecordingWriter::birth_with(
-            &config(),
-            &boot(),
-            7,
-            Instant(0),
-            Resources::default(),
-            &mut state,
-        );
+        RecordingWriter::birth(&config(), &boot(), 7, Instant(0), Resources::default(), &mut state);
         let node = Node::with_resources(config(), boot(), 7, Instant(0), Resources::default());
         let hand = Hand { dir, node, scribe: RecordingWriter::new(Instant(0)), now: 0, code };
         hand.write(RecordingKind::State, 1, 0, &state);

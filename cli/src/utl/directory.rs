@@ -73,7 +73,7 @@ impl MemberData {
     pub(super) fn recovered(own: Recovered) -> Result<MemberData, ExitError> {
         let owner = own.owner.unwrap_or_default();
         let entries = own.entries.iter().cloned().map(decode).collect::<Result<_, _>>();
-        let boot = Boot::recovered_with(own, entries.map_err(ExitError::new)?, None)
+        let boot = Boot::recovered(own, entries.map_err(ExitError::new)?, None)
             .map_err(|why| ExitError::new(format!("the state is damaged: {why}")))?;
         Ok(MemberData::replay(owner, boot))
     }

@@ -2,6 +2,12 @@
 
 use core::time::Duration;
 
+/// The highest cluster version that members support.
+pub const CLUSTER_VERSION: &str = "3.7.0";
+
+/// The default of etcd's `--quota-backend-bytes`.
+pub const QUOTA_DEFAULT: i64 = 2 * 1024 * 1024 * 1024;
+
 /// Entries applied in one step. If more are committed, `deadline()` is due at once.
 pub const APPLY_MAX: usize = 4096;
 
@@ -31,7 +37,6 @@ pub const COMPACT_MAX: usize = 256;
 
 /// The most versions, leases, chunks or watches that a step of any machine goes through, besides those of the entries
 /// that it applies: a few milliseconds. The simulator checks this.
-#[doc(hidden)]
 pub const STEP_WORK_MAX: u64 = 4096;
 
 /// Leases whose timers one step starts, or moves in their order.
@@ -189,8 +194,6 @@ const _: () = assert!(PIECE_BYTES.is_multiple_of(PAGE as u64));
 const _: () = assert!(GROUP_BYTES * 2 < SEGMENT_BYTES);
 
 /// The leader priority of a member that has none configured.
-#[doc(hidden)]
 pub const LEADER_PRIORITY_DEFAULT: u8 = 50;
 /// The highest leader priority.
-#[doc(hidden)]
 pub const LEADER_PRIORITY_MAX: u8 = 100;

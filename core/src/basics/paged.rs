@@ -81,10 +81,6 @@ impl<K: Ord + Clone, V: Clone> PagedMap<K, V> {
         self.pages.first()?.entries.first()
     }
 
-    pub(crate) fn last(&self) -> Option<&(K, V)> {
-        self.pages.last()?.entries.last()
-    }
-
     pub(crate) fn pop_first(&mut self) -> Option<(K, V)> {
         (self.len > 0).then(|| self.remove_at(0, 0))
     }

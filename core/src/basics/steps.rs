@@ -69,7 +69,6 @@ impl<T> core::fmt::Debug for Steps<T> {
 }
 
 /// Runs work in one step.
-#[doc(hidden)]
 pub fn at_once<T>(work: impl AsyncFnOnce(&mut Pace) -> T) -> T {
     let mut pace = Pace::of(usize::MAX);
     match pin!(work(&mut pace)).poll(&mut Context::from_waker(Waker::noop())) {
@@ -79,7 +78,6 @@ pub fn at_once<T>(work: impl AsyncFnOnce(&mut Pace) -> T) -> T {
 }
 
 /// Ends a step when it has done its share.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Pace {
     /// The keys that a step may visit, and those that are left for this one.
@@ -137,7 +135,6 @@ impl Pace {
 
 /// Counts visits, by which the simulator tells how long a step takes. Its clones share the count. Like mutants, the
 /// count exists only in builds with debug assertions.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct VisitMeter(#[cfg(debug_assertions)] Arc<core::sync::atomic::AtomicU64>);
 

@@ -90,7 +90,33 @@ impl LeaseId {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
+impl Ticket {
+    /// The ticket from which a process counts up, given the time since 1970 at its start. The log may still hold
+    /// requests of other members and of earlier processes, which must not pass for its own.
+    ///
+    /// As in etcd, it has two bytes of the member's id, five of the time in milliseconds, and one for a counter. So a
+    /// process begins above the tickets of the one before, unless that has used more than 256 for each millisecond.
+    /// The ids of a cluster's members must differ in their lowest 16 bits.
+    #[must_use]
+    pub fn first(member: NodeId, unix: Duration) -> Ticket {
+        let millis = u64::try_from(unix.as_millis()).unwrap_or(u64::MAX);
+        Ticket((member.0 << 48) | ((millis & 0xff_ffff_ffff) << 8))
+    }
+}
+
 /// Numbers the writes that the node hands out, in order. Once a mark is reported as durable, all
 /// writes up to it are durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Mark(pub u64);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_ticket_holds_the_member_the_time_and_room_for_a_counter() {
+        let unix = Duration::from_millis(0x0192_3456_789a);
+        let ticket = Ticket::first(NodeId(0xdead_beef_0000_1234), unix);
+        assert_eq!(ticket, Ticket(0x1234_9234_5678_9a00));
+    }
+}

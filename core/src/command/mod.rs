@@ -21,6 +21,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use auth::Denial;
 use bytes::Bytes;
+use core::fmt;
 
 /// The keys that a request covers: etcd's `key` and `range_end`, parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -604,3 +605,12 @@ pub enum Refusal {
     /// The server is stopping.
     Stopped,
 }
+
+/// Only its name. Clients expect etcd's texts, which `keel-proto` has.
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+impl core::error::Error for Refusal {}

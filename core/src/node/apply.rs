@@ -83,8 +83,7 @@ impl Node {
             }
             self.state.begin_large_write(&proposal.command);
         }
-        let budget = self.raft.can_spill().then(|| self.raft.budget());
-        self.state.step_large_write(budget).then_some(STEP_KEYS as u64)
+        self.state.step_large_write(self.raft.budget()).then_some(STEP_KEYS as u64)
     }
 
     fn apply(&mut self, entry: Entry, work: &mut Work) {

@@ -87,8 +87,7 @@ mod tests {
 
     #[test]
     fn a_declaration_reads_back() {
-        let (peers, outdated) = (["a".into(), "b".into()].into(), [("c".into(), 7)].into());
-        let declared = DesiredMembership { peers, outdated };
+        let declared = DesiredMembership { peers: ["a".into(), "b".into()].into() };
         let change = with_learner_limit(&with_desired_membership(&[0x08, 1], &declared), 1);
         assert_eq!((declaration(&change), learner_limit(&change)), (Some(declared), Some(1)));
         assert_eq!(declaration(&change[..change.len() - 5]), None);

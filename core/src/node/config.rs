@@ -1,5 +1,6 @@
 //! A node's configuration, the state that it starts from, and its status.
 
+use crate::basics::limits::{APPEND_BYTES_MAX, CLUSTER_VERSION, QUOTA_DEFAULT};
 use crate::basics::{Index, NodeId, Term};
 use crate::command::{AlarmAction, AlarmKind, Command, Entry, HardState, Payload, Write};
 use crate::raft::ChangeStep;
@@ -66,6 +67,31 @@ code!(struct Config {
     learners_max,
     auto_compaction,
 });
+
+impl Config {
+    /// A member of a cluster, with the defaults of etcd's flags. keel's server begins with the same.
+    #[must_use]
+    pub fn new(id: NodeId, cluster_id: u64) -> Config {
+        Config {
+            id,
+            cluster_id,
+            name: String::from("default"),
+            client_urls: Vec::new(),
+            version: String::from(CLUSTER_VERSION),
+            heartbeat: Duration::from_millis(100),
+            election: Duration::from_secs(1),
+            pre_vote: true,
+            snapshot_count: 10_000,
+            catch_up_entries: 5000,
+            append_bytes: APPEND_BYTES_MAX,
+            lease_checkpoint: false,
+            quota_bytes: QUOTA_DEFAULT,
+            strict_reconfig: true,
+            learners_max: 1,
+            auto_compaction: AutoCompaction::Off,
+        }
+    }
+}
 
 /// The mode of auto-compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -138,8 +164,8 @@ impl Boot {
     }
 
     /// The state from a data directory, with the log entries parsed. Fails if the checkpoint's history is
-    /// inconsistent. For `read_ahead` see [`Store::set_read_ahead`].
-    pub fn recovered_with(
+    /// inconsistent. `read_ahead` is told which bytes are read next, for files that are mapped.
+    pub fn recovered(
         from: Recovered,
         entries: Vec<Entry>,
         read_ahead: Option<mvcc::ReadAhead>,
@@ -151,6 +177,7 @@ impl Boot {
 
     /// Whether a corruption alarm is raised for this member. Alarms in entries that may not be
     /// committed count, too: a needless check is better than a missed one.
+    #[doc(hidden)]
     #[must_use]
     pub fn is_corrupt(&self, me: NodeId) -> bool {
         let alarms = self.checkpoint.as_ref().map_or(&[][..], |checkpoint| &checkpoint.alarms);

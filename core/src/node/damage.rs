@@ -10,6 +10,7 @@ use crate::command::Refusal;
 use crate::node::Input;
 use crate::store::mvcc::DamagedChunk;
 
+#[doc(hidden)]
 impl Node {
     /// Whether a copy or a hash of the store has met damage. The driver then passes [`Input::StoreDamaged`].
     #[must_use]

@@ -7,8 +7,7 @@ use crate::raft::{Extension, Message};
 use crate::report::{HealthCause, MemberHealth};
 
 impl Node {
-    /// The member's health. Unless it is [monitored](crate::Resources::monitored), only a full disk, a missing
-    /// leader and alarms show.
+    /// The member's health.
     #[must_use]
     pub fn health(&self) -> MemberHealth {
         let health = self.raft.health();
@@ -38,6 +37,7 @@ impl Node {
     }
 
     /// The member that takes this one's requests for the leader: the leader itself, or a relay.
+    #[doc(hidden)]
     #[must_use]
     pub fn upstream(&self) -> NodeId {
         self.raft.upstream()

@@ -2,7 +2,7 @@
 
 use crate::basics::{LeaseId, Mark, NodeId, Term, Ticket};
 use crate::command::Proposal;
-use crate::raft::{Change, Extension, Message};
+use crate::raft::{Change, Extension, Message, SpillBatch};
 use crate::storage::planner::SpaceEvent;
 use crate::store::Restored;
 use crate::store::auth::{Identity, Use};
@@ -38,7 +38,7 @@ pub enum Input {
     PeerChecksTerm {
         /// The peer's id.
         peer: NodeId,
-        /// False for etcd members and for older releases of keel.
+        /// False for etcd members.
         checks: bool,
     },
     /// The link to a peer is down: messages that were sent may be lost.
@@ -160,7 +160,7 @@ pub enum Input {
     PeerTakesExtensions {
         /// The peer's id.
         peer: NodeId,
-        /// False for etcd members and for keel up to 0.2.0.
+        /// False for etcd members.
         takes: bool,
     },
     /// A disk that was [full](crate::Resources::is_disk_full) has room again.
@@ -173,7 +173,7 @@ pub enum Input {
         defragments: bool,
     },
     /// The answer to [`Output::Spill`](crate::Output::Spill): the copy, or an empty batch if there is none.
-    Spilled(Box<crate::SpillBatch>),
+    Spilled(Box<SpillBatch>),
 }
 
 code!(enum Input {

@@ -58,17 +58,12 @@ mod offline;
 mod start;
 mod start_times;
 
-#[allow(deprecated, reason = "programs that use it are told")]
-pub use crate::compat::with_declaration;
 pub use change_fields::with_desired_membership;
 pub use config::{AutoCompaction, Boot, Config, Status};
 pub use input::{Input, Order};
 pub(crate) use links::LINK_UPTIME_MIN;
-pub use offline::{EntryReplay, begin_anew, reborn, still};
-#[doc(hidden)]
-pub use offline::{idle_config, still_for_check};
+pub use offline::{EntryReplay, begin_anew, idle_config, reborn, still, still_for_check};
 pub use output::Output;
-#[doc(hidden)]
 pub use start_times::StartTimes;
 
 use crate::basics::limits::APPLY_LARGE_BYTES;
@@ -143,9 +138,7 @@ impl Node {
         let (state, log) = start::initial_state(&config, boot);
         let mut raft = Raft::new(start::raft_options(&config), log, rng.next_u64(), now)
             .with_resources(resources);
-        if resources.is_monitored {
-            raft.start_monitor(resources.leader_priority);
-        }
+        raft.start_monitor(resources.leader_priority);
         raft.set_disk_full(resources.is_disk_full);
         if state.store().compacting() {
             outbox.note(Note::CompactionResumed { revision: state.store().compacted() });
@@ -243,6 +236,7 @@ impl Node {
     }
 
     /// Whether the next [`Input::Tick`] applies committed entries.
+    #[doc(hidden)]
     #[must_use]
     pub fn can_apply(&self) -> bool {
         self.raft.has_committed() && self.may_apply()
@@ -275,15 +269,9 @@ impl Node {
 
     /// [`Store::set_read_ahead`](crate::store::mvcc::Store::set_read_ahead), also for the stores of later snapshots.
     /// No decision depends on this.
+    #[doc(hidden)]
     pub fn set_read_ahead(&mut self, read_ahead: Option<crate::store::mvcc::ReadAhead>) {
         self.state.set_read_ahead(read_ahead);
-    }
-
-    /// Makes the node answer a large deletion or transaction with [`Reply::Point`]: the state after it, from
-    /// which [`KvView::outline_written`](crate::store::mvcc::KvView::outline_written) reads the response in steps.
-    /// By default the node builds the response, however large that is. No decision depends on this.
-    pub fn reply_with_views(&mut self) {
-        self.state.reply_with_views();
     }
 
     /// A view of the applied state, in O(1).
@@ -330,6 +318,7 @@ impl Node {
 
     /// How many versions the store and its views have read and written since it was restored. Only builds
     /// with debug assertions count them: the simulator takes this for the time that steps need.
+    #[doc(hidden)]
     #[must_use]
     pub fn visits(&self) -> u64 {
         self.state.store().visits()
@@ -344,6 +333,7 @@ impl Node {
     }
 
     /// The number of log entries in memory, including those kept for slow followers.
+    #[doc(hidden)]
     #[must_use]
     pub fn log_entries(&self) -> u64 {
         self.raft.log_entries()

@@ -1,7 +1,8 @@
 //! The state of a member that is not running: reading it, and creating one.
 
 use super::Node;
-use super::config::{AutoCompaction, Boot, Config};
+use super::config::{Boot, Config};
+use super::state::KeptEvents;
 use crate::basics::limits::COMPACT_MAX;
 use crate::basics::{Index, Instant, NodeId, Term};
 use crate::command::{Entry, Event, HardState, Write};
@@ -11,7 +12,6 @@ use crate::store::{Checkpoint, Cluster, Restored, View};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 /// The most that one entry may write for a check. Nothing is spilled here, and the member has to start
 /// within the memory in which it has run.
@@ -79,14 +79,14 @@ fn replay_log(me: NodeId, cluster_id: u64, mut boot: Boot, goal: ReplayGoal) -> 
 }
 
 fn apply_all(node: &mut Node, goal: ReplayGoal) {
-    let discards_events = goal != ReplayGoal::Events;
-    node.state.set_discards_events(discards_events);
+    let keeps = if goal == ReplayGoal::Events { KeptEvents::All } else { KeptEvents::None };
+    node.state.set_kept_events(keeps);
     let bytes_max = if goal == ReplayGoal::Check { CHECKED_WRITE_BYTES_MAX } else { u64::MAX };
     while node.raft.has_committed() && node.state.prepared_bytes() <= bytes_max {
         // Nothing is spilled within an entry.
         node.state.lend_keys();
         node.apply_committed(usize::MAX);
-        if discards_events {
+        if keeps == KeptEvents::None {
             node.state.take_events();
         }
     }
@@ -96,22 +96,14 @@ fn apply_all(node: &mut Node, goal: ReplayGoal) {
 #[must_use]
 pub fn idle_config(me: NodeId, cluster_id: u64) -> Config {
     Config {
-        id: me,
-        cluster_id,
         name: String::new(),
-        client_urls: Vec::new(),
         version: String::new(),
-        heartbeat: Duration::from_millis(100),
-        election: Duration::from_secs(1),
-        pre_vote: true,
         snapshot_count: u64::MAX,
         catch_up_entries: 0,
-        append_bytes: crate::basics::limits::APPEND_BYTES_MAX,
-        lease_checkpoint: false,
         quota_bytes: 0,
         strict_reconfig: false,
         learners_max: usize::MAX,
-        auto_compaction: AutoCompaction::Off,
+        ..Config::new(me, cluster_id)
     }
 }
 
@@ -253,13 +245,8 @@ pub fn begin_anew(state: &Checkpoint, cluster: Cluster) -> (Write, Arc<Checkpoin
     };
     // The versions describe the data, so they are kept. The old cluster's members are not.
     let (version, downgrade) = (state.cluster.version.clone(), state.cluster.downgrade.clone());
-    let cluster = Arc::new(Cluster { version, downgrade, ..cluster });
-    let mut auth = Arc::clone(&state.auth);
-    Arc::make_mut(&mut auth).carry_membership(None);
-    (
-        write,
-        Arc::new(Checkpoint { index, term, cluster, auth, config, lineage: 0, ..state.clone() }),
-    )
+    let cluster = Arc::new(Cluster { version, downgrade, desired: None, ..cluster });
+    (write, Arc::new(Checkpoint { index, term, cluster, config, lineage: 0, ..state.clone() }))
 }
 
 #[cfg(test)]

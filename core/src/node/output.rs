@@ -62,9 +62,9 @@ pub enum Output {
     Members(Arc<Cluster>),
     /// This member was removed from the cluster: deliver the last messages to the peers, then stop.
     Leave,
-    /// An event to log or count. It may be dropped.
+    /// An event to log or count. It may be dropped, except that the member has to stop at [`Note::LogLost`].
     Note(Note),
     /// Copy data to a temporary file, then report [`Input::Spilled`](crate::Input::Spilled), even after a
-    /// failure. Only a [spilling](crate::Resources::spilling) member asks for this.
+    /// failure. Only a member with a [budget of memory](crate::Resources::memory_bytes) asks for this.
     Spill(Box<SpillBatch>),
 }

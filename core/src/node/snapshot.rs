@@ -16,6 +16,7 @@ use alloc::sync::Arc;
 impl Node {
     /// The [lineage](crate::store::Checkpoint::lineage) of the state. It changes in the step that installs a
     /// snapshot.
+    #[doc(hidden)]
     #[must_use]
     pub fn lineage(&self) -> u64 {
         self.checkpoints.lineage()

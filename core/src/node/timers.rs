@@ -12,9 +12,7 @@ use alloc::vec::Vec;
 impl Node {
     /// Gives leases the time since the last step if the process did not run: nobody could renew them.
     pub(super) fn discount_pause(&mut self, now: Instant) {
-        let is_timely = self.raft.review_deadline().is_some();
-        if now >= self.now.after(self.config.election) && is_timely && !mutant!(PauseExpiresLeases)
-        {
+        if now >= self.now.after(self.config.election) && !mutant!(PauseExpiresLeases) {
             self.state.lease_timers().postpone(now.since(self.now));
         }
     }

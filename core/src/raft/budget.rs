@@ -24,10 +24,6 @@ pub struct Resources {
     /// See [`Planner::is_disk_full`](crate::Planner::is_disk_full). Nothing waits for a checkpoint then, until
     /// one was written: the member has to replay its log and serve reads, and that log cannot grow.
     pub is_disk_full: bool,
-    /// See [`monitored`](Resources::monitored).
-    pub is_monitored: bool,
-    /// See [`spilling`](Resources::spilling).
-    pub can_spill: bool,
     pub(crate) leader_priority: u8,
     pub(crate) compacts_at_quota: bool,
     pub(crate) expired_revision: Option<i64>,
@@ -37,8 +33,6 @@ pub struct Resources {
 code!(struct Resources {
     memory_bytes,
     is_disk_full,
-    is_monitored,
-    can_spill,
     leader_priority,
     compacts_at_quota,
     expired_revision,
@@ -52,8 +46,6 @@ impl Resources {
         Resources {
             memory_bytes,
             is_disk_full,
-            is_monitored: false,
-            can_spill: false,
             leader_priority: LEADER_PRIORITY_DEFAULT,
             compacts_at_quota: false,
             expired_revision: None,
@@ -61,22 +53,7 @@ impl Resources {
         }
     }
 
-    /// The same for a member that monitors its [health](crate::Node::health). Its driver must keep the node's
-    /// deadlines: a late step means that the process did not run.
-    #[must_use]
-    pub fn monitored(self) -> Resources {
-        Resources { is_monitored: true, ..self }
-    }
-
-    /// The same for a member that keeps even one huge write, or a long uncommitted log, within its budget. Its
-    /// driver must answer [`Output::Spill`](crate::Output::Spill), and take batches that
-    /// [omit events](crate::Batch::omits_events).
-    #[must_use]
-    pub fn spilling(self) -> Resources {
-        Resources { can_spill: true, ..self }
-    }
-
-    /// The same for a monitored member with this priority. The fit voter with the highest one leads.
+    /// The same for a member with this priority. The fit voter with the highest one leads.
     #[doc(hidden)]
     #[must_use]
     pub fn with_leader_priority(self, leader_priority: u8) -> Resources {
@@ -105,6 +82,7 @@ impl Resources {
     }
 
     /// The bytes of changes after which a checkpoint is due.
+    #[doc(hidden)]
     #[must_use]
     pub fn checkpoint_bytes(self) -> usize {
         Budget(self.memory_bytes).checkpoint()

@@ -24,7 +24,6 @@ use core::time::Duration;
 #[derive(Debug)]
 pub(super) struct Flow {
     budget: Budget,
-    can_spill: bool,
     /// Whether a spill is not answered yet. The next batch fills meanwhile.
     is_spilling: bool,
     /// The bytes of changes that wait behind a checkpoint that is still written.
@@ -44,7 +43,6 @@ pub(super) struct Flow {
 
 code!(struct Flow {
     budget,
-    can_spill,
     is_spilling,
     checkpoint_backlog,
     lagging_since,
@@ -59,7 +57,6 @@ impl Flow {
     pub(super) fn new(budget: Budget) -> Flow {
         Flow {
             budget,
-            can_spill: false,
             is_spilling: false,
             checkpoint_backlog: 0,
             lagging_since: None,
@@ -119,12 +116,7 @@ impl FollowerPace {
 impl Raft {
     pub(crate) fn with_resources(self, resources: Resources) -> Raft {
         let flow = Flow::new(Budget(resources.memory_bytes));
-        let Resources { can_spill, is_shadow, .. } = resources;
-        Raft { flow: Flow { can_spill, ..flow }, is_shadow, ..self }
-    }
-
-    pub(crate) fn can_spill(&self) -> bool {
-        self.flow.can_spill
+        Raft { flow, is_shadow: resources.is_shadow, ..self }
     }
 
     pub(crate) fn set_budget(&mut self, bytes: usize) {
@@ -213,11 +205,7 @@ impl Raft {
 
     /// The entries in the heap that cannot get a quorum without another append.
     fn spillable_bytes(&self) -> usize {
-        if self.flow.can_spill && !self.ends_in_this_term() {
-            self.log.unspilled_bytes()
-        } else {
-            0
-        }
+        if self.ends_in_this_term() { 0 } else { self.log.unspilled_bytes() }
     }
 
     /// These entries, once they are enough to keep a full follower from [resuming](Raft::resume_appends).

@@ -44,6 +44,7 @@ impl Configuration {
     }
 
     /// Whether a member is the only voter.
+    #[doc(hidden)]
     #[must_use]
     pub fn only_voter_is(&self, id: NodeId) -> bool {
         !self.is_joint() && self.voters.len() == 1 && self.voters.contains(&id)
@@ -104,6 +105,7 @@ impl Configuration {
     }
 
     /// The configuration after a change.
+    #[doc(hidden)]
     #[must_use]
     pub fn after(&self, change: &Change) -> Configuration {
         let mut next = self.clone();
@@ -158,6 +160,7 @@ impl Configuration {
     }
 }
 
+#[doc(hidden)]
 impl Change {
     /// Whether this is the empty change that ends a joint configuration.
     #[must_use]

@@ -34,7 +34,7 @@ pub(super) const BETTER_FACTOR: u32 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct HealthMonitor {
-    /// When the next review is due; `None` if the member is not monitored.
+    /// When the next review is due; `None` for raft without a node.
     due: Option<Instant>,
     /// The peers that take extensions.
     pub(super) links: BTreeMap<NodeId, ReportedLink>,
@@ -178,7 +178,7 @@ impl Raft {
     fn measure(&mut self) {
         let (now, interval, slow) = (self.now, self.review_interval(), self.slow_threshold());
         let due = self.monitor.due.replace(now.after(interval));
-        let late = now.since(due.expect("only a monitored member has reviews"));
+        let late = now.since(due.expect("the monitor was started"));
         // A starved process has few reviews. Still, one pause must not outweigh all others.
         let weight = if late >= interval { 2 } else { 1 };
         let oldest_write = self.writing.front().map_or(Duration::ZERO, |(.., at)| now.since(*at));

@@ -222,6 +222,7 @@ impl Work {
     }
 
     /// Kind, success and count of each combination that occurred.
+    #[doc(hidden)]
     pub fn iter(&self) -> impl Iterator<Item = (Kind, bool, u16)> {
         Kind::ALL.into_iter().flat_map(|kind| {
             let [failed, done] = self.commands[kind as usize];
@@ -230,6 +231,7 @@ impl Work {
     }
 
     /// The number of all commands.
+    #[doc(hidden)]
     #[must_use]
     pub fn total(&self) -> u32 {
         self.commands.iter().flatten().map(|count| u32::from(*count)).sum()

@@ -189,7 +189,7 @@ impl RollbackPlanner {
             || entries >= entries_max
             || self.database_due.is_some_and(|due| due <= self.now)
             // etcd decides on a change of members by its flags of today, and opens no database of a later version.
-            || view.cluster != self.end.cluster
+            || differs_for_etcd(&view.cluster, &self.end.cluster)
             // etcd 3.5 forgets all alarms when it replays the end of one.
             || view.alarms != self.end.alarms
     }
@@ -459,4 +459,11 @@ fn append_write(
         records.push(EtcdRecord::Entry(for_etcd(entry)));
     }
     hard.commit = hard.commit.max(write.hard.map_or(Index(0), |new| new.commit).min(*last));
+}
+
+/// etcd's database has all of a cluster but its desired membership.
+fn differs_for_etcd(one: &Cluster, other: &Cluster) -> bool {
+    let Cluster { id, members, removed, version, downgrade, desired: _ } = one;
+    (id, members, removed, version, downgrade)
+        != (&other.id, &other.members, &other.removed, &other.version, &other.downgrade)
 }

@@ -231,12 +231,14 @@ fn the_database_is_due_by_bytes_entries_age_and_members() {
     let usual = RollbackOptions::default();
     let minute = Duration::from_secs(60);
     let other = Arc::new(Cluster { version: "3.6.0".into(), ..Cluster::default() });
+    let piloted = Arc::new(Cluster { desired: Some(Default::default()), ..Cluster::default() });
     for (why, options, waits, cluster, is_due) in [
         ("nothing", usual.clone(), 29 * minute, None, false),
         ("age", usual.clone(), 30 * minute, None, true),
         ("entries", RollbackOptions { entries_max: 500, ..usual.clone() }, minute, None, true),
         ("bytes", RollbackOptions { file_bytes: 1, ..usual.clone() }, minute, None, true),
         ("version", usual.clone(), minute, Some(other), true),
+        ("desired membership", usual.clone(), minute, Some(piloted), false),
     ] {
         let mut planner = planner(options);
         planner.queue(write(1, 1, 500, 1..=500));

@@ -26,6 +26,16 @@ pub enum File {
 }
 
 impl File {
+    /// The folders of all files, inside the data directory.
+    pub const FOLDERS: [&str; 2] = ["member/log", "member/state"];
+
+    /// The one of them that holds this file.
+    #[must_use]
+    pub fn folder(self) -> &'static str {
+        let [log, state] = File::FOLDERS;
+        if matches!(self, File::Segment(_)) { log } else { state }
+    }
+
     /// The file's path inside the data directory.
     #[must_use]
     pub fn name(self) -> String {
@@ -145,7 +155,6 @@ pub struct Damage {
 }
 
 /// What ends a line about damage, after a semicolon. A start that repairs the member leaves it out.
-#[doc(hidden)]
 pub const REPAIR_ADVICE: &str = "start it with --self-repair to fetch its state from the other \
                                  members (the autopilot needs no flag); without peers, restore a \
                                  snapshot: `etcdutl snapshot salvage` makes one from the intact data";

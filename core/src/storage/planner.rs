@@ -20,7 +20,6 @@ mod space;
 pub use layout::{FileOptions, Placed};
 pub use recovery::{Recovered, Recovery};
 pub use salvage::{Salvaged, salvage, salvage_skipping_damage};
-#[doc(hidden)]
 pub use space::RollbackClaim;
 
 use super::disk::{Damage, DiskOp, File, Lane};
@@ -177,6 +176,7 @@ impl Planner {
 
     /// Takes the free space on the disk, in bytes: before the first poll after a recovery. A driver that does not
     /// [review the space](Planner::review_space) repeats it while [`is_disk_full`](Planner::is_disk_full).
+    #[doc(hidden)]
     pub fn set_free_space(&mut self, bytes: u64) {
         if bytes >= self.startup_bytes {
             self.is_disk_full = false;
@@ -187,6 +187,7 @@ impl Planner {
 
     /// Whether the disk has no room for more data. After a start on such a disk the log continues in the segments
     /// that exist.
+    #[doc(hidden)]
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         self.is_disk_full
@@ -194,6 +195,7 @@ impl Planner {
 
     /// The answer to a client's command that must not be proposed. On a full disk the rest of the log is
     /// kept for what reads need, such as elections, so commands that add data are refused.
+    #[doc(hidden)]
     #[must_use]
     pub fn refusal(&self, command: &Command) -> Option<Refusal> {
         (self.is_disk_full && command::adds_data(command)).then_some(Refusal::NoSpace)
@@ -201,6 +203,7 @@ impl Planner {
 
     /// Keeps the log's entries after `after` for an archive, even those that a checkpoint covers,
     /// unless the older segments take more than `bytes_max`.
+    #[doc(hidden)]
     pub fn hold_log(&mut self, after: Index, bytes_max: u64) {
         self.log.hold(after, bytes_max);
         if self.next_id == 1 {
@@ -209,12 +212,14 @@ impl Planner {
     }
 
     /// The number of entries that wait for the log's next plan; `None` if no write is queued.
+    #[doc(hidden)]
     #[must_use]
     pub fn staged(&self) -> Option<u64> {
         self.log.staged()
     }
 
     /// The bytes of the records in the log's next plan.
+    #[doc(hidden)]
     #[must_use]
     pub fn staged_bytes(&self) -> u64 {
         self.log.staged_bytes()
@@ -235,12 +240,14 @@ impl Planner {
     /// Writes chunks of the first checkpoint before that exists, for a tool that makes a large state in an
     /// empty directory. Returns the operations, which are executed before the next call, and where the
     /// chunks are then. Until the checkpoint is complete, no member starts on the directory.
+    #[doc(hidden)]
     pub fn store_ahead(&mut self, chunks: Vec<Chunk>) -> (Vec<DiskOp>, Vec<Placed>) {
         assert!(!self.log.has_begun(), "a member's checkpoints are written as a whole");
         self.files.store_ahead(chunks)
     }
 
     /// Begins to store the chunks of a state that a peer sends. An earlier reception ends.
+    #[doc(hidden)]
     pub fn begin_reception(&mut self) -> Reception {
         let (reception, left) = self.receptions.begin(&self.files);
         self.removals.extend(left);
@@ -248,12 +255,14 @@ impl Planner {
     }
 
     /// Whether a reception has not ended.
+    #[doc(hidden)]
     #[must_use]
     pub fn is_receiving(&self, reception: Reception) -> bool {
         self.receptions.is_open(reception)
     }
 
     /// Queues the next chunks of a reception that has not ended.
+    #[doc(hidden)]
     pub fn receive(&mut self, reception: Reception, chunks: Vec<ReceivedChunk>) {
         assert!(self.is_receiving(reception), "only the newest reception stores chunks");
         self.receptions.queue(chunks);
@@ -261,12 +270,14 @@ impl Planner {
 
     /// Where the chunks of one call of [`receive`](Planner::receive) are, once they are written, in the order
     /// of the calls.
+    #[doc(hidden)]
     pub fn take_received(&mut self) -> Option<Vec<Placed>> {
         self.receptions.take_stored()
     }
 
     /// Whether a disk with this free space takes more chunks of the open reception. If not, the reception has
     /// to end.
+    #[doc(hidden)]
     #[must_use]
     pub fn has_room_for(&self, chunks: &[ReceivedChunk], free_bytes: u64) -> bool {
         let demand = Demand::state(match self.space.is_measured() {
@@ -285,6 +296,7 @@ impl Planner {
 
     /// Ends a reception. If the node has installed its state as a [lineage](Checkpoint::lineage), whose
     /// checkpoint is not queued yet, that takes over the files. Otherwise they are removed.
+    #[doc(hidden)]
     pub fn end_reception(&mut self, reception: Reception, installed_as: Option<u64>) {
         match (self.receptions.end(reception), installed_as) {
             (Some(files), Some(lineage)) => self.files.adopt(lineage, files),
@@ -303,6 +315,7 @@ impl Planner {
     }
 
     /// Why the last checkpoint was abandoned. None is completed for a store with a damaged chunk.
+    #[doc(hidden)]
     #[must_use]
     pub fn damage(&self) -> Option<DamagedChunk> {
         self.files.damage
@@ -310,17 +323,20 @@ impl Planner {
 
     /// The scrub's next read, if one is due. The driver asks a few times a second while none is in progress.
     /// A read whose result is not reported is repeated later.
+    #[doc(hidden)]
     pub fn poll_scrub(&mut self, now: Instant) -> Option<ScrubRead> {
         self.files.poll_scrub(now)
     }
 
     /// Takes the bytes of that read: fewer if the device has lost them. If it returns damage, the node must
     /// get [`Input::FileDamaged`](crate::Input::FileDamaged).
+    #[doc(hidden)]
     pub fn scrubbed(&mut self, now: Instant, bytes: &[u8]) -> Option<Damage> {
         self.files.scrubbed(now, bytes)
     }
 
     /// Like [`store`](Planner::store), for a checkpoint that is already encoded.
+    #[doc(hidden)]
     pub fn store_image(&mut self, mark: Mark, image: CheckpointImage) {
         self.log.store(image.index, image.term);
         self.files.store_image(mark, image);

@@ -17,8 +17,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Whether the events of a very large revision are only in the view's history. That happens only on a
-    /// [spilling](crate::Resources::spilling) member.
+    /// Whether the events of a very large revision are only in the view's history. A hub reads them there.
     #[must_use]
     pub fn omits_events(&self) -> bool {
         self.omitted().is_some()

@@ -20,9 +20,12 @@ pub struct Cluster {
     /// The target version of a downgrade, as `major.minor.0`: `None` if there never was a
     /// downgrade, empty if the last one ended.
     pub downgrade: Option<String>,
+    /// The peers that the autopilot admits as members. `None` without the autopilot, and in a state that has
+    /// been etcd's database since they were set.
+    pub desired: Option<DesiredMembership>,
 }
 
-code!(struct Cluster { id, members, removed, version, downgrade });
+code!(struct Cluster { id, members, removed, version, downgrade, desired });
 
 impl Cluster {
     /// The target version of the downgrade in progress.
@@ -41,6 +44,7 @@ impl Cluster {
     ///
     /// An invented voter has never voted, so each quorum that counted it holds a quorum of the real
     /// voters: members may be mended one at a time.
+    #[doc(hidden)]
     #[must_use]
     pub fn mended(&self, config: &Configuration) -> Configuration {
         let mut mended = config.clone();
@@ -65,12 +69,9 @@ pub type Peers = BTreeSet<String>;
 pub struct DesiredMembership {
     /// Who shall be a member.
     pub peers: Peers,
-    /// By URL, the digest of the declaration before a growth. Only a leader of version 0.2.0 reads it, and would
-    /// undo the growth without it.
-    pub outdated: BTreeMap<String, u32>,
 }
 
-code!(struct DesiredMembership { peers, outdated });
+code!(struct DesiredMembership { peers });
 
 /// The major and minor number of a version; `None` if it cannot be parsed.
 #[must_use]

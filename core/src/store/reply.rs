@@ -2,7 +2,7 @@
 
 use super::{Checkpoint, Cluster, View};
 use crate::basics::{LeaseId, NodeId};
-use crate::command::{AlarmKind, DeleteReply, LeaseLife, PutReply, TxnReply, auth};
+use crate::command::{AlarmKind, Command, DeleteReply, LeaseLife, PutReply, TxnReply, auth};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -65,6 +65,23 @@ pub enum Reply {
     Done,
     /// The response to a linearizable read: the view to read from.
     Point(View),
+    /// The response to a deletion or a transaction of many keys, which may be larger than the memory. It is
+    /// still to be read from the state: with [`into_whole`](Reply::into_whole), on any thread.
+    Large {
+        /// The state after the write.
+        view: View,
+        /// The write.
+        command: Arc<Command>,
+    },
     /// All state that a snapshot holds.
     Export(Arc<Checkpoint>),
+}
+
+impl Reply {
+    /// Reads a [large](Reply::Large) response into memory. Any other stays as it is.
+    #[must_use]
+    pub fn into_whole(self) -> Reply {
+        let Reply::Large { view, command } = self else { return self };
+        view.kv.outline_written(view.kv.mark(), command).finish().whole()
+    }
 }

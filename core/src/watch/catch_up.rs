@@ -108,7 +108,7 @@ impl Hub {
             all.add(matches);
             of_revision.add(matches);
             let Scanned { records, matches: pairs } = of_revision;
-            if self.is_large(records) || self.step_limit.is_some_and(|max| records + pairs > max) {
+            if self.is_large(records) || records + pairs > self.config.step_max {
                 events.truncate(events.partition_point(|event| event.revision.main < main));
                 return (events, main);
             }

@@ -2,7 +2,7 @@
 
 use crate::basics::limits::{
     GRPC_OVERHEAD_BYTES, REQUEST_BYTES_MAX, WATCH_ANSWER_BYTES, WATCH_CATCH_UP_MAX,
-    WATCH_PROGRESS_INTERVAL, WATCH_SCAN_MAX,
+    WATCH_PROGRESS_INTERVAL, WATCH_SCAN_MAX, WATCH_STEP_MAX,
 };
 use core::time::Duration;
 
@@ -21,6 +21,9 @@ pub struct HubConfig {
     pub scan_max: usize,
     /// The maximum number of unsynced watches to process together in one step.
     pub catch_up_max: usize,
+    /// About how many events one step handles, each counted once and again for each range of keys that it
+    /// matches. A revision that is too large for a step stays in the history.
+    pub step_max: usize,
     /// Determines the jitter of the progress timers and the balance of the index.
     pub seed: u64,
 }
@@ -33,6 +36,7 @@ impl Default for HubConfig {
             answer_bytes: WATCH_ANSWER_BYTES,
             scan_max: WATCH_SCAN_MAX,
             catch_up_max: WATCH_CATCH_UP_MAX,
+            step_max: WATCH_STEP_MAX,
             seed: 0,
         }
     }

@@ -36,7 +36,7 @@ pub struct Counts {
     pub watches: usize,
     /// Unsynced watches, which etcd's metrics call slow.
     pub behind: usize,
-    /// Deliveries that wait for [`Hub::poll_within`].
+    /// Deliveries that wait for [`Hub::poll`].
     pub queued: usize,
 }
 
@@ -73,8 +73,6 @@ pub struct Hub {
     pub(super) windows: ProgressWindows,
     /// The suspended watches, by the time at which they end.
     pub(super) suspended: BTreeSet<(Instant, u32)>,
-    /// See [`Hub::with_step_limit`].
-    pub(super) step_limit: Option<usize>,
     /// The search for the watches that a large revision concerns, while there is one.
     pub(super) large_scan: Option<LargeScan>,
     pub(super) states: ReadableStates,
@@ -98,6 +96,21 @@ impl QueuedResponse {
             QueuedResponse::Plain(delivery) => delivery.stream,
             QueuedResponse::Events(uncopied, _) => uncopied.peek().stream,
             QueuedResponse::Stored(stored) => stored.stream,
+        }
+    }
+
+    fn is_end(&self) -> bool {
+        matches!(
+            self,
+            QueuedResponse::Plain(Delivery { answer: WatchResponse::Canceled { .. }, .. })
+        )
+    }
+
+    fn watch_and_cost(&self) -> (i64, usize) {
+        match self {
+            QueuedResponse::Plain(delivery) => (delivery.id, delivery.cost),
+            QueuedResponse::Events(uncopied, _) => (uncopied.peek().id, uncopied.peek().cost),
+            QueuedResponse::Stored(stored) => (stored.id, stored.cost),
         }
     }
 }
@@ -124,19 +137,10 @@ impl Hub {
             timers: BTreeSet::new(),
             windows: ProgressWindows::default(),
             suspended: BTreeSet::new(),
-            step_limit: None,
             large_scan: None,
             queue: VecDeque::new(),
             copies: EventCopies::default(),
         }
-    }
-
-    /// The same hub, whose steps are bounded however large a batch or a revision is. A step handles about
-    /// `limit` events, each counted once and again for each range of keys that it matches. A revision that
-    /// is too large for a step stays in the history.
-    #[must_use]
-    pub fn with_step_limit(self, limit: usize) -> Hub {
-        Hub { step_limit: Some(limit), ..self }
     }
 
     /// Runs due timers, processes one input, and runs one bounded step for unsynced watches.
@@ -153,9 +157,8 @@ impl Hub {
             HubInput::Open { stream } => self.on_open(stream),
             HubInput::Applied(batch) => self.on_applied(&batch, pace).await,
             HubInput::Close { stream } => self.on_close(stream, pace).await,
-            #[expect(deprecated, reason = "programs for released versions send it")]
-            HubInput::Create { stream, watch } => {
-                self.with_stream(stream, |hub, slot| hub.on_create(slot, watch, None));
+            HubInput::Create { stream, watch, permit } => {
+                self.with_stream(stream, |hub, slot| hub.on_create(slot, watch, permit));
             }
             HubInput::Refuse { stream, reason } => {
                 self.with_stream(stream, |hub, slot| hub.refuse(slot, &reason));
@@ -170,44 +173,21 @@ impl Hub {
                 hub.update_ready(slot);
             }),
         }
-        self.finish_step(pace).await;
-    }
-
-    /// A step that creates a watch, which is canceled when its user loses the
-    /// permission to read its keys. The caller has checked that permission in the permit's state.
-    pub fn create_permitted(
-        &mut self,
-        now: Instant,
-        stream: StreamId,
-        watch: Watch,
-        permit: WatchPermit,
-    ) {
-        at_once(async |pace| self.create_permitted_at(pace, now, stream, watch, permit).await);
-    }
-
-    /// Like [`create_permitted`](Hub::create_permitted), at a [pace](Hub::step_at).
-    #[doc(hidden)]
-    pub async fn create_permitted_at(
-        &mut self,
-        pace: &mut Pace,
-        now: Instant,
-        stream: StreamId,
-        watch: Watch,
-        permit: WatchPermit,
-    ) {
-        self.advance_time(now, pace).await;
-        self.with_stream(stream, |hub, slot| hub.on_create(slot, watch, Some(permit)));
-        self.finish_step(pace).await;
+        self.catch_up(pace).await;
+        self.notify_polling_streams(pace).await;
+        self.assert_counts();
     }
 
     /// Passes over batches that were not sent, because they have no event for any watch: see
     /// [`Router`](super::Router). The last of them ended at this revision. A batch must follow at once.
+    #[doc(hidden)]
     pub fn skip_to(&mut self, revision: i64) {
         self.revision = self.revision.max(revision);
     }
 
     /// Takes credit from a stream, for a time in which its responses have no room. The driver returns it with
     /// [`HubInput::Credit`].
+    #[doc(hidden)]
     pub fn withdraw_credit(&mut self, stream: StreamId, bytes: usize) {
         self.with_stream(stream, |hub, slot| {
             hub.streams.get_mut(slot).spend(bytes);
@@ -215,8 +195,56 @@ impl Hub {
         });
     }
 
-    /// The next response. The driver must poll until `None` before it waits. Events for which it has no room
-    /// stay in the history, unless they have been compacted already.
+    /// The next response. The driver must poll until `None` before it waits.
+    ///
+    /// All events of a revision are read into memory at once, however many they are. A driver that has to stay
+    /// within a budget uses [`poll_within`](Hub::poll_within).
+    pub fn poll(&mut self) -> Option<Delivery> {
+        loop {
+            let stored = match self.poll_within(|_| true)? {
+                Outgoing::Whole(delivery) => return Some(delivery),
+                Outgoing::Stored(stored) => stored,
+            };
+            let StoredDelivery { stream, id, cost, .. } = *stored;
+            match stored.load(&self.states) {
+                Ok(parts) => {
+                    for part in parts.into_iter().rev() {
+                        self.queue.push_front(QueuedResponse::Plain(part));
+                    }
+                }
+                Err(_) => return Some(self.end_after_gap(stream, id, cost)),
+            }
+        }
+    }
+
+    /// Ends a watch whose next events were compacted before they were polled. Its later responses would hide
+    /// that gap, so they go too, and the last one returns their credit.
+    fn end_after_gap(&mut self, stream: StreamId, id: i64, mut cost: usize) -> Delivery {
+        let mut has_ended = false;
+        self.queue.retain(|queued| {
+            // After its end, the client may have given the id to another watch.
+            let (of_watch, taken) = queued.watch_and_cost();
+            if has_ended || (queued.stream(), of_watch) != (stream, id) {
+                return true;
+            }
+            has_ended = queued.is_end();
+            cost += taken;
+            false
+        });
+        if !has_ended {
+            self.with_stream(stream, |hub, slot| {
+                if let Some(watcher) = hub.streams.get_mut(slot).watches.remove(&id) {
+                    hub.remove_watcher(watcher);
+                }
+            });
+        }
+        let compacted = self.view.kv.compacted();
+        let answer = WatchResponse::Canceled { compacted, reason: String::new() };
+        Delivery { stream, id, revision: 0, cost, answer }
+    }
+
+    /// Like [`poll`](Hub::poll), but the events of a very large revision stay in the history, and so do those for
+    /// which the driver has no room, unless they have been compacted already.
     pub fn poll_within(&mut self, has_room: impl FnOnce(&Delivery) -> bool) -> Option<Outgoing> {
         let Some(next) = self.queue.pop_front() else {
             self.copies = EventCopies::default();
@@ -256,6 +284,7 @@ impl Hub {
     }
 
     /// Whether any stored events are still to be read.
+    #[doc(hidden)]
     #[must_use]
     pub fn has_stored_events(&self) -> bool {
         self.readers.has_any()
@@ -290,6 +319,7 @@ impl Hub {
     }
 
     /// The number of open streams and of watches, in O(1).
+    #[doc(hidden)]
     #[must_use]
     pub fn size(&self) -> (usize, usize) {
         (self.streams.len(), self.watchers.len())
@@ -317,12 +347,6 @@ impl Hub {
         self.states.expire(now, &self.readers);
         self.run_timers(pace).await;
         self.cancel_suspended(pace).await;
-    }
-
-    async fn finish_step(&mut self, pace: &mut Pace) {
-        self.catch_up(pace).await;
-        self.notify_polling_streams(pace).await;
-        self.assert_counts();
     }
 
     pub(super) fn with_stream(&mut self, stream: StreamId, then: impl FnOnce(&mut Hub, u32)) {
@@ -355,14 +379,14 @@ impl Hub {
     }
 
     /// Creates a watch, with etcd's order of checks and error messages.
-    fn on_create(&mut self, slot: u32, watch: Watch, permit: Option<WatchPermit>) {
+    fn on_create(&mut self, slot: u32, watch: Watch, permit: WatchPermit) {
         if watch.start < 0 {
             return self.refuse(slot, "etcdserver: mvcc: required revision has been compacted");
         }
         let Some(keys) = watch.keys.clone().filter(|keys| !is_empty(keys)) else {
             return self.refuse(slot, "mvcc: watcher range is empty");
         };
-        if permit.as_ref().is_some_and(|permit| permit.check(&keys, &self.view).is_err()) {
+        if permit.check(&keys, &self.view).is_err() {
             return self.refuse(slot, DENIED);
         }
         let Some(id) = self.streams.get_mut(slot).choose_id(watch.id) else {
@@ -491,7 +515,7 @@ impl Hub {
 
     /// Sends events to the synced watches. Returns `false`, with nothing sent, if that is too much for a step.
     async fn send_to_synced(&mut self, events: &[Event], pace: &mut Pace) -> bool {
-        if !self.synced_watches.match_events(events, self.step_limit.unwrap_or(usize::MAX)) {
+        if !self.synced_watches.match_events(events, self.config.step_max) {
             return false;
         }
         let mut live = mem::take(&mut self.synced_watches);

@@ -60,7 +60,7 @@ impl LargeScan {
 impl Hub {
     /// Whether a revision with so many changes is too large for a step, whoever watches it.
     pub(super) fn is_large(&self, changes: usize) -> bool {
-        self.step_limit.is_some() && changes > self.config.scan_max.saturating_mul(LARGE_SCANS)
+        changes > self.config.scan_max.saturating_mul(LARGE_SCANS)
     }
 
     /// Lets the watches that the large revisions of a batch may concern read it from the history. Returns
@@ -80,7 +80,7 @@ impl Hub {
                     let (lowest, highest) = bounds.unwrap_or((key, key));
                     bounds = Some((lowest.min(key), highest.max(key)));
                 }
-            } else if self.step_limit.is_some_and(|limit| small.len() + len > limit) {
+            } else if small.len() + len > self.config.step_max {
                 return None;
             } else {
                 small.extend_from_slice(revision);

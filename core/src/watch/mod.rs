@@ -35,6 +35,7 @@ pub use config::HubConfig;
 pub use hub::{Counts, Hub};
 pub use permit::WatchPermit;
 pub use readable::ReadableStates;
+#[doc(hidden)]
 pub use router::{Coverage, Router};
 pub use stored::{EventSpan, Outgoing, StoredDelivery, StoredResponse};
 
@@ -62,13 +63,14 @@ pub enum HubInput {
         /// The stream.
         stream: StreamId,
     },
-    /// A client creates a watch that users and roles do not affect.
-    #[deprecated(note = "use `Hub::create_permitted`")]
+    /// A client creates a watch, which is canceled when its user loses the permission to read its keys.
     Create {
         /// The stream.
         stream: StreamId,
         /// The watch's parameters.
         watch: Watch,
+        /// Its user. The driver has checked that user's permission in the permit's state.
+        permit: WatchPermit,
     },
     /// A client tries to create a watch without permission.
     Refuse {

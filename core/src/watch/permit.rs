@@ -189,7 +189,7 @@ impl Hub {
 impl Watcher {
     fn check_permit(&self, view: &View) -> Result<(), PermitLoss> {
         let keys = self.watch.keys.as_ref().expect("a watch without keys is refused");
-        self.permit.as_ref().map_or(Ok(()), |permit| permit.check(keys, view))
+        self.permit.check(keys, view)
     }
 }
 
@@ -201,7 +201,7 @@ mod tests {
     use crate::store::Batch;
     use crate::store::auth::{Access, Permission, ROOT, Request};
     use crate::store::mvcc::Store;
-    use crate::watch::{HubConfig, HubInput, Outgoing, StreamId, Watch};
+    use crate::watch::{HubConfig, HubInput, StreamId, Watch};
     use alloc::sync::Arc;
     use alloc::{format, vec};
 
@@ -260,7 +260,7 @@ mod tests {
 
         fn watch_key(&mut self, key: &'static str, permit: WatchPermit) -> Vec<String> {
             let watch = Watch { keys: Some(Keys::One(key.into())), ..Watch::default() };
-            self.hub.create_permitted(Instant(0), STREAM, watch, permit);
+            self.hub.step(Instant(0), HubInput::Create { stream: STREAM, watch, permit });
             self.responses()
         }
 
@@ -275,10 +275,7 @@ mod tests {
         }
 
         fn responses(&mut self) -> Vec<String> {
-            let responses = core::iter::from_fn(|| match self.hub.poll_within(|_| true)? {
-                Outgoing::Whole(delivery) => Some(delivery),
-                Outgoing::Stored(_) => panic!("the hub has no limit"),
-            });
+            let responses = core::iter::from_fn(|| self.hub.poll());
             let text = responses.map(|delivery| match delivery.answer {
                 answer if answer.is_denial() => "denied".into(),
                 answer if answer.needs_login() => "logged out".into(),
@@ -354,7 +351,7 @@ mod tests {
 
         let batch = member.apply(&[grant("ann", "reader")]);
         member.hub.step(Instant(0), batch);
-        let Some(Outgoing::Whole(delivery)) = member.hub.poll_within(|_| true) else {
+        let Some(delivery) = member.hub.poll() else {
             panic!("the watch goes on");
         };
         assert!(
@@ -410,7 +407,7 @@ mod tests {
         crate::basics::steps::at_once(async |pace| {
             member.hub.report_resume_points(pace, STREAM).await
         });
-        let Some(Outgoing::Whole(point)) = member.hub.poll_within(|_| true) else {
+        let Some(point) = member.hub.poll() else {
             panic!("it gets a resume point");
         };
         assert_eq!((point.revision, member.store.revision()), (3, 5));
@@ -449,7 +446,7 @@ mod tests {
             member.step(batch);
             let batch = member.apply(&[new_password("ann")]);
             member.hub.step(Instant(0), batch);
-            let Some(Outgoing::Whole(denial)) = member.hub.poll_within(|_| true) else {
+            let Some(denial) = member.hub.poll() else {
                 panic!("the watch ends");
             };
             assert_eq!(denial.revision, expected, "with a credit of {credit}");

@@ -30,7 +30,7 @@ pub(super) struct Watcher {
     pub(super) id: i64,
     pub(super) watch: Watch,
     /// Its user, if it ends with that user's permission.
-    pub(super) permit: Option<WatchPermit>,
+    pub(super) permit: WatchPermit,
     /// Its start revision.
     pub(super) start: i64,
     /// Its client knows that it has all events up to this revision, or a later one.

@@ -3,7 +3,6 @@
 use crate::disk::recover;
 use crate::model::{World, options, payload};
 use keel_core::storage::disk::{DiskOp, File, Lane};
-use keel_core::storage::state::image::ImageChunk;
 use keel_core::store::mvcc::Chunk;
 use keel_core::{HardState, Index, Mark, NodeId, Term, Write};
 
@@ -16,24 +15,25 @@ fn data_bytes(op: &DiskOp) -> usize {
 #[test]
 fn chunks_written_ahead_are_not_written_again() {
     let mut world = World::new(options());
-    let chunks: Vec<Chunk> =
-        (0..40).map(|number| Chunk { number, version: 9, bytes: payload(number, 300) }).collect();
+    let chunks: Vec<Chunk> = (0..40)
+        .map(|number| Chunk { number, version: 9, bytes: payload(number, 300).into() })
+        .collect();
     for batch in chunks[..30].chunks(7) {
         let (ops, placed) = world.runner.planner.store_ahead(batch.to_vec());
         ops.iter().for_each(|op| world.runner.disk.carry_out(op));
         for (chunk, placed) in batch.iter().zip(placed) {
             let (from, to) = (placed.at as usize, (placed.at + placed.len) as usize);
-            assert_eq!(world.runner.disk.read(placed.file).slice(from..to), chunk.bytes);
+            assert_eq!(world.runner.disk.read(placed.file).slice(from..to), *chunk.bytes);
         }
     }
     let interrupted = recover(&world.runner.disk, &options()).expect_err("no member starts on it");
     assert!(interrupted.why.contains("a restore was interrupted"), "{interrupted}");
 
     // Meanwhile, one of them has changed and one is gone.
-    for Chunk { number, version, bytes } in chunks {
-        world.chunks.insert(number, ImageChunk { number, version, bytes });
+    for chunk in chunks {
+        world.chunks.insert(chunk.number, chunk);
     }
-    let changed = ImageChunk { number: 5, version: 1, bytes: payload(99, 100) };
+    let changed = Chunk { number: 5, version: 1, bytes: payload(99, 100).into() };
     world.chunks.insert(5, changed);
     world.chunks.remove(&6);
     let image = world.image(3, 1);

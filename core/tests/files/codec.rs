@@ -42,6 +42,7 @@ fn cluster() -> Cluster {
     };
     let second = Member { learner: true, ..Member::default() };
     Cluster {
+        desired: None,
         id: 0xcdf8_18c1_94e3_a8c9,
         members: BTreeMap::from([(NodeId(0x8e9e), first), (NodeId(0xffff), second)]),
         removed: [NodeId(0xabcd)].into(),

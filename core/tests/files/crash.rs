@@ -5,7 +5,7 @@ use crate::disk::{Dice, Keep, recover};
 use crate::model::{World, entry, options, payload, roomy_options};
 use keel_core::storage::disk::{File, Lane};
 use keel_core::storage::planner::FileOptions;
-use keel_core::storage::state::image::ImageChunk;
+use keel_core::store::mvcc::Chunk;
 use keel_core::{HardState, Index, Mark, NodeId, Term, Write};
 
 /// An operation of the sequence.
@@ -77,7 +77,7 @@ fn live(world: &mut World, deed: Deed) {
         Grow(count, len) => {
             for number in world.next_chunk..world.next_chunk + count {
                 let bytes = payload(number, len);
-                world.chunks.insert(number, ImageChunk { number, version: 9, bytes });
+                world.chunks.insert(number, Chunk { number, version: 9, bytes: bytes.into() });
             }
             world.next_chunk += count;
         }

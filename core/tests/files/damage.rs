@@ -5,8 +5,8 @@ use crate::disk::{Dice, Disk, Keep, SECTOR, recover, salvaged};
 use crate::model::{World, entry, options, payload};
 use keel_core::command::{Command, Put, Refusal};
 use keel_core::storage::disk::{DiskOp, File, Lane};
-use keel_core::storage::state::image::ImageChunk;
 use keel_core::storage::wal::held;
+use keel_core::store::mvcc::Chunk;
 use keel_core::{HardState, Index, Instant, Term, Write};
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ pub(crate) fn commit(world: &mut World) {
 fn grow(world: &mut World, count: u64, len: usize) {
     for number in world.next_chunk..world.next_chunk + count {
         let bytes = payload(number, len);
-        world.chunks.insert(number, ImageChunk { number, version: 1, bytes });
+        world.chunks.insert(number, Chunk { number, version: 1, bytes: bytes.into() });
     }
     world.next_chunk += count;
 }

@@ -26,7 +26,8 @@ use keel_core::storage::planner::{Done, Plan, Planner};
 use keel_core::storage::state::codec::{
     encode_alarms, encode_auth, encode_cluster, encode_config, encode_leases,
 };
-use keel_core::storage::state::image::{CheckpointImage, ImageChunk};
+use keel_core::storage::state::image::CheckpointImage;
+use keel_core::store::mvcc::Chunk;
 use keel_core::{HardState, Index, Mark, NodeId, Term, Write};
 use std::fmt::Write as _;
 use std::path::Path;
@@ -138,7 +139,7 @@ impl State {
             dead: Bytes::new(),
             alarms: Bytes::from(encode_alarms(&[])),
             cluster: Bytes::from(encode_cluster(&Cluster::default())),
-            auth: Bytes::from(encode_auth(&Default::default())),
+            auth: Bytes::from(encode_auth(&Default::default(), None)),
             config: Bytes::from(encode_config(&Configuration::default())),
         };
         for word in &words[2..] {
@@ -151,7 +152,7 @@ impl State {
                         let (at, len) = chunk.split_once('*').expect("number*bytes");
                         let (at, len) = (number(at), number(len));
                         let bytes = payload(at, len as usize);
-                        image.chunks.push(ImageChunk { number: at, version: len, bytes });
+                        image.chunks.push(Chunk { number: at, version: len, bytes: bytes.into() });
                     }
                 }
                 other => panic!("no such part of a checkpoint: {other}"),
@@ -196,7 +197,7 @@ impl State {
                 .chunks
                 .iter()
                 .map(|chunk| {
-                    assert_eq!(chunk.bytes, payload(chunk.number, chunk.bytes.len()));
+                    assert_eq!(*chunk.bytes, payload(chunk.number, chunk.bytes.len()));
                     format!("{}*{}", chunk.number, chunk.bytes.len())
                 })
                 .collect();

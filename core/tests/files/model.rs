@@ -11,9 +11,10 @@ use keel_core::storage::planner::{Done, FileOptions, Planner, Recovered};
 use keel_core::storage::state::codec::{
     encode_alarms, encode_auth, encode_cluster, encode_config, encode_leases,
 };
-use keel_core::storage::state::image::{CheckpointImage, ImageChunk};
+use keel_core::storage::state::image::CheckpointImage;
 use keel_core::store::auth::Auth;
 use keel_core::store::lease::LeaseRecord;
+use keel_core::store::mvcc::Chunk;
 use keel_core::{
     Entry, EntryKind, HardState, Index, LeaseId, Mark, NodeId, Payload, Proposal, RawEntry, Term,
     Ticket, Write,
@@ -102,7 +103,7 @@ pub(crate) struct World {
     /// The index of a queued checkpoint inside the log whose history differs from the log's.
     replaced: Option<u64>,
     next_mark: u64,
-    pub(crate) chunks: BTreeMap<u64, ImageChunk>,
+    pub(crate) chunks: BTreeMap<u64, Chunk>,
     pub(crate) next_chunk: u64,
     pub(crate) lineage: u64,
     /// The entry after which an archive holds the log, from each start on.
@@ -167,7 +168,7 @@ impl World {
         }
         for chunk in self.chunks.values_mut().step_by(3).filter(|chunk| chunk.version > 0) {
             chunk.version -= 1;
-            chunk.bytes.truncate(chunk.bytes.len() / 2);
+            chunk.bytes = chunk.bytes[..chunk.bytes.len() / 2].to_vec().into();
         }
         self.runner.planner.defragment();
         self.store(index, term);
@@ -207,7 +208,7 @@ impl World {
             dead: Bytes::new(),
             alarms: Bytes::from(encode_alarms(&[])),
             cluster: Bytes::from(encode_cluster(&cluster)),
-            auth: Bytes::from(encode_auth(&Auth::default())),
+            auth: Bytes::from(encode_auth(&Auth::default(), None)),
             config: Bytes::from(encode_config(&config)),
         }
     }
@@ -228,7 +229,7 @@ impl World {
             let bytes = self.runner.disk.read(place.file);
             let chunk = image.chunks.iter().find(|chunk| chunk.number == place.number);
             let range = place.at as usize..(place.at + place.len) as usize;
-            assert_eq!(bytes.slice(range), chunk.expect("of this checkpoint").bytes);
+            assert_eq!(bytes.slice(range), *chunk.expect("of this checkpoint").bytes);
         }
     }
 
@@ -343,7 +344,7 @@ impl World {
                 dead: Bytes::new(),
                 alarms: Bytes::from(encode_alarms(&image.alarms)),
                 cluster: Bytes::from(encode_cluster(&image.cluster)),
-                auth: Bytes::from(encode_auth(&image.auth)),
+                auth: Bytes::from(encode_auth(&image.auth, None)),
                 config: Bytes::from(encode_config(&image.config)),
                 chunks: image.chunks,
             }

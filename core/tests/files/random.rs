@@ -4,7 +4,7 @@
 use crate::disk::{Dice, Keep, recover, salvaged};
 use crate::model::{World, entry, options, payload, roomy_options};
 use keel_core::storage::disk::Lane;
-use keel_core::storage::state::image::ImageChunk;
+use keel_core::store::mvcc::Chunk;
 use keel_core::{HardState, Index, NodeId, Term, Write};
 use proptest::prelude::*;
 
@@ -55,7 +55,7 @@ fn change_chunks(world: &mut World, dice: &mut Dice) {
         world.next_chunk += 1;
         let len = if dice.below(12) == 0 { 6000 } else { dice.below(900) as usize };
         let bytes = payload(dice.roll(), len);
-        world.chunks.insert(number, ImageChunk { number, version: u64::MAX, bytes });
+        world.chunks.insert(number, Chunk { number, version: u64::MAX, bytes: bytes.into() });
     }
     let numbers: Vec<u64> = world.chunks.keys().copied().collect();
     for number in numbers {
@@ -64,7 +64,7 @@ fn change_chunks(world: &mut World, dice: &mut Dice) {
             1 => {
                 let chunk = world.chunks.get_mut(&number).expect("there");
                 chunk.version -= 1;
-                chunk.bytes = payload(dice.roll(), chunk.bytes.len() / 2);
+                chunk.bytes = payload(dice.roll(), chunk.bytes.len() / 2).into();
             }
             _ => {}
         }
@@ -96,7 +96,7 @@ fn install(world: &mut World, dice: &mut Dice) {
     };
     world.lineage += 1;
     for chunk in world.chunks.values_mut() {
-        chunk.bytes = payload(dice.roll(), chunk.bytes.len());
+        chunk.bytes = payload(dice.roll(), chunk.bytes.len()).into();
     }
     change_chunks(world, dice);
     world.store(index, term);

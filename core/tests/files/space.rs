@@ -6,7 +6,6 @@ use keel_core::node::still;
 use keel_core::storage::disk::{DiskOp, File, Lane};
 use keel_core::storage::disk_budget::FreeSpace;
 use keel_core::storage::planner::{FileOptions, Planner};
-use keel_core::storage::state::image::ImageChunk;
 use keel_core::storage::wal::GroupCommit;
 use keel_core::store::mvcc::{Chunk, Compaction, Store};
 use keel_core::{
@@ -84,7 +83,7 @@ impl Member {
         self.now = self.now.after(Duration::from_millis(10));
         if std::mem::take(&mut self.has_placed) {
             // This disk has no bytes, so the chunk is one that the store lacks.
-            store.adopt(&Chunk { number: u64::MAX, version: 1, bytes: Bytes::new() });
+            store.adopt(&Chunk { number: u64::MAX, version: 1, bytes: Default::default() });
         }
         for event in self.planner.review_space(self.now, free, &self.view(store), <_>::default()) {
             let Input::ReclaimDisk { defragments } = event.into() else { continue };
@@ -134,7 +133,7 @@ impl Member {
     /// Writes a checkpoint of a state with this many chunks of 1 MiB.
     fn checkpoint(&mut self, chunks: u64) {
         let bytes = Bytes::from_static(&[0; MIB as usize]);
-        let chunk = |number| ImageChunk { number, version: 1, bytes: bytes.clone() };
+        let chunk = |number| Chunk { number, version: 1, bytes: bytes.clone().into() };
         self.state.chunks = (0..chunks).map(|number| (number, chunk(number))).collect();
         self.marks += 1;
         self.planner.store_image(Mark(self.marks), self.state.image(self.last, 1));

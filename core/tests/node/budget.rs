@@ -211,6 +211,7 @@ impl Cluster {
                 }
                 Output::SendState { to, .. } => self.members[position(to)].needs_snapshot = true,
                 Output::Send { to, message } => self.send(at, to, message),
+                Output::Spill(batch) => member.node.step(self.now, Input::Spilled(batch)),
                 _ => {}
             }
         }

@@ -8,7 +8,7 @@ use keel_core::{Refusal, Resources};
 const QUOTA: i64 = 200_000;
 
 fn start(compacts: bool) -> World {
-    let resources = Resources::default().monitored().compacting_at_quota(compacts);
+    let resources = Resources::default().compacting_at_quota(compacts);
     World::with_resources(Config { quota_bytes: QUOTA, ..config() }, resources)
 }
 

@@ -11,7 +11,6 @@ use keel_core::store::mvcc::{Compaction, RecordList, Store};
 use keel_core::{Input, LeaseId, Order, Refusal, Reply};
 use proptest::prelude::*;
 use proptest::sample::select;
-use std::sync::Arc;
 
 const KEYS: usize = 600;
 
@@ -87,13 +86,9 @@ proptest! {
         txns in prop::collection::vec(txn(), 1..4),
     ) {
         let (mut world, mut store) = (World::start(config()), Store::new());
-        world.node.reply_with_views();
         for txn in [put_all(KEYS, 0), put_all(KEYS / 2, 0)].into_iter().chain(txns) {
             let expected = store.txn(&txn, &|_| false).map(Reply::Txn);
-            let reply = world.ask(Command::Txn(txn.clone())).map(|reply| match reply {
-                Reply::Point(view) => view.kv.outline_written(Arc::new(Command::Txn(txn))).finish().whole(),
-                small => small,
-            });
+            let reply = world.ask(Command::Txn(txn)).map(Reply::into_whole);
             prop_assert!(reply == expected);
             prop_assert!(std::mem::take(&mut world.events) == store.take_events());
         }
@@ -239,12 +234,11 @@ fn a_queue_of_large_writes_starves_neither_questions_about_leases_nor_a_compacti
 #[test]
 fn a_replay_builds_no_response() {
     let mut world = World::start(config());
-    world.node.reply_with_views();
     world.ask(Command::Txn(put_all(20_000, 0))).expect("plain puts");
     // Its response would have 2 billion records.
     let mut txn = put_all(1, 0);
     txn.success.extend(vec![Op::Range(Range::of(Keys::All)); 100_000]);
-    assert!(matches!(world.ask(Command::Txn(txn)), Ok(Reply::Point(_))));
+    assert!(matches!(world.ask(Command::Txn(txn)), Ok(Reply::Large { .. })));
     world.crash();
     assert_eq!(world.node.view().kv.revision(), 3);
 }

@@ -138,7 +138,7 @@ fn changes_of_roles_among_many_users_share_no_step() {
 /// Only a store in files lends its keys, and a replay has its store in the heap.
 #[test]
 fn a_long_release_of_lenders_frees_their_files_and_is_no_decision() {
-    let copy = |chunk: Chunk| Chunk { bytes: Bytes::copy_from_slice(&chunk.bytes), ..chunk };
+    let copy = |chunk: Chunk| Chunk { bytes: chunk.bytes.to_vec().into(), ..chunk };
     let [lending, replay] = [true, false].map(|is_in_files| {
         let mut old_files = Vec::new();
         let mut follower = Follower::installing(true, |state| {

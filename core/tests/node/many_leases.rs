@@ -92,7 +92,11 @@ fn a_lease_that_a_slow_promotion_has_not_reached_is_renewed_revoked_and_granted(
     let mut world = with_leases(0);
     promote(&mut world);
     let (renewed, revoked) = (LEASES - 1, LEASES - 4);
-    world.now = world.now.after(SECOND * 10);
+    // In one jump, this time would be a pause of the process, which does not count.
+    for _ in 0..2 {
+        world.now = world.now.after(world.config.election * 3 / 4);
+        world.step(Input::Tick);
+    }
     let ticket = world.renew(renewed);
     assert!(matches!(world.replies[&ticket], Ok(Reply::Renew { ttl: 5, .. })));
     world.propose(Command::Revoke { lease: LeaseId(revoked) });
@@ -104,12 +108,12 @@ fn a_lease_that_a_slow_promotion_has_not_reached_is_renewed_revoked_and_granted(
 #[test]
 fn leases_that_were_all_renewed_hide_none_that_has_expired() {
     let mut world = with_leases(0);
-    world.pass(SECOND * 4);
+    world.pass(SECOND * 9 / 2);
     let forgotten = LEASES - 1;
     for id in (1..=LEASES).filter(|id| *id != forgotten) {
         world.renew(id);
     }
-    world.now = world.now.after(SECOND);
+    world.now = world.now.after(SECOND / 2);
     assert!(short_steps(&mut world) > 10);
     world.settle();
     assert_eq!(seconds_left(&mut world, forgotten), None);

@@ -9,7 +9,7 @@ const QUOTA: i64 = 100_000;
 
 fn monitored(version: &str) -> World {
     let config = Config { quota_bytes: QUOTA, version: version.into(), ..config() };
-    World::with_resources(config, Resources::default().monitored())
+    World::with_resources(config, Resources::default())
 }
 
 fn put(key: &'static str, bytes: usize) -> Put {

@@ -10,7 +10,7 @@ use keel_core::raft::{Change, ChangeStep};
 use keel_core::storage::state::codec::{decode_auth, encode_auth};
 use keel_core::store::auth::{ROOT, Request, Token};
 use keel_core::store::mvcc::Chunk;
-use keel_core::{Entry, Input, Mark, NodeId, Payload, Refusal, Reply};
+use keel_core::{Auth, Entry, Input, Mark, NodeId, Payload, Refusal, Reply};
 use std::sync::Arc;
 
 fn put(value_bytes: usize) -> Command {
@@ -173,13 +173,10 @@ fn the_only_voter_is_not_removed_even_without_the_strict_check() {
     assert_eq!(change(&mut world, ChangeStep::Remove(ME)), Err(Refusal::NotEnoughStarted));
 }
 
-/// Programs that were written for version 0.2.0 read it there, and store it with `encode_auth`.
 #[test]
-#[expect(deprecated)]
-fn the_desired_membership_stays_readable_through_auth() {
+fn the_desired_membership_survives_a_replay_and_a_checkpoint() {
     let mut world = World::start(config());
-    let desired =
-        DesiredMembership { peers: ["http://a".into()].into(), ..DesiredMembership::default() };
+    let desired = DesiredMembership { peers: ["http://a".into()].into() };
     let (ticket, steps) = (world.ticket(), vec![ChangeStep::AddLearner(NodeId(2))]);
     let change = Arc::new(Change { ticket, steps, ..Change::default() });
     world.step(Input::Reconfigure {
@@ -190,9 +187,9 @@ fn the_desired_membership_stays_readable_through_auth() {
     world.ask(auth(Request::AddRole { role: "role".into() })).expect("it is new");
     world.crash();
     let view = world.node.view();
-    assert_eq!(view.desired_membership(), Some(&desired));
-    let stored = decode_auth(&encode_auth(&view.auth)).expect("what was written is read");
-    assert_eq!(stored.declaration(), Some(&desired));
+    assert_eq!(view.cluster.desired.as_ref(), Some(&desired));
+    let stored = encode_auth(&view.auth, Some(&desired));
+    assert_eq!(decode_auth(&stored), Some((Auth::clone(&view.auth), Some(desired))));
 }
 
 #[test]
@@ -203,7 +200,7 @@ fn a_recorded_chunk_gets_its_bytes_although_it_was_thinned_since() {
         world.ask(put(100)).expect("there is room");
     }
     let first = |world: &World| world.node.view().kv.chunks_from(0).next().expect("it is sealed");
-    let recorded = Chunk { bytes: Bytes::new(), ..first(&world) };
+    let recorded = Chunk { bytes: Default::default(), ..first(&world) };
     compact(&mut world);
     world.defragment();
     let thinned = first(&world);

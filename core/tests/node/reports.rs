@@ -52,10 +52,8 @@ impl Trio {
     fn with_configs(seed: u64, configs: [(u8, Config); 3]) -> Trio {
         let now = Instant(0);
         let node = |(id, (priority, config)): (NodeId, _)| {
-            let resources = Resources::default()
-                .monitored()
-                .with_leader_priority(priority)
-                .compacting_at_quota(true);
+            let resources =
+                Resources::default().with_leader_priority(priority).compacting_at_quota(true);
             let config = Config { id, ..config };
             let mut node = Node::with_resources(config, boot(3), seed * 3 + id.0, now, resources);
             for peer in IDS.into_iter().filter(|peer| *peer != id) {

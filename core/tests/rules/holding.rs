@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use keel_core::command::{Put, Range};
 use keel_core::store::auth::{Access, Auth, Permission, Request};
-use keel_core::store::mvcc::{Chunk, RecordList, Store};
+use keel_core::store::mvcc::{Chunk, ChunkBytes, RecordList, Store};
 use keel_core::watch::{
     Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit, WatchResponse,
 };
@@ -21,19 +21,19 @@ fn put(store: &mut Store, key: u8, bytes: usize) {
 }
 
 /// A store with values of this size, and the files that it reads them from.
-fn mapped_store(value_bytes: usize) -> (Store, Vec<Bytes>) {
+fn mapped_store(value_bytes: usize) -> (Store, Vec<ChunkBytes>) {
     let mut store = Store::new();
     (0..KEYS).for_each(|key| put(&mut store, key, value_bytes));
     store.take_events();
-    let copy = |chunk: Chunk| Chunk { bytes: Bytes::copy_from_slice(&chunk.bytes), ..chunk };
+    let copy = |chunk: Chunk| Chunk { bytes: chunk.bytes.to_vec().into(), ..chunk };
     let view = store.view();
     let files = view.chunks().map(copy).filter(|it| store.adopt(it)).map(|it| it.bytes).collect();
     (store, files)
 }
 
-fn are_released(files: &[Bytes]) -> bool {
+fn are_released(files: &[ChunkBytes]) -> bool {
     assert!(!files.is_empty());
-    files.iter().all(Bytes::is_unique)
+    files.iter().all(ChunkBytes::is_unique)
 }
 
 fn view(store: &Store) -> View {
@@ -47,7 +47,14 @@ fn hub_with(store: &Store, watches: impl IntoIterator<Item = Watch>) -> Hub {
     let mut hub = Hub::new(HubConfig::default(), view(store));
     hub.step(Instant(0), HubInput::Open { stream: STREAM });
     for watch in watches {
-        hub.create_permitted(Instant(0), STREAM, watch, WatchPermit::anonymous(&view(store)));
+        hub.step(
+            Instant(0),
+            HubInput::Create {
+                stream: STREAM,
+                watch,
+                permit: WatchPermit::anonymous(&view(store)),
+            },
+        );
     }
     hub.step(Instant(0), HubInput::Credit { stream: STREAM, bytes: 1 << 30 });
     hub
@@ -162,5 +169,5 @@ fn users_and_roles_keep_no_segment() {
     ] {
         Auth::apply(&mut auth, &request).expect("it is valid");
     }
-    assert!(are_released(&[segment]));
+    assert!(segment.is_unique());
 }

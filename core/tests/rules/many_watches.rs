@@ -39,7 +39,14 @@ fn hub_of(store: &Store) -> Hub {
     hub.step(Instant(0), HubInput::Credit { stream: STREAM, bytes: 1 << 30 });
     for _ in 0..WATCHES {
         let watch = Watch { keys: Some(Keys::One("k".into())), progress: true, ..Watch::default() };
-        hub.create_permitted(Instant(0), STREAM, watch, WatchPermit::anonymous(&view(store)));
+        hub.step(
+            Instant(0),
+            HubInput::Create {
+                stream: STREAM,
+                watch,
+                permit: WatchPermit::anonymous(&view(store)),
+            },
+        );
     }
     responses(&mut hub);
     hub

@@ -107,9 +107,8 @@ impl InputRecorder for Recorder {
         now: Instant,
         resources: Resources,
     ) {
-        self.queue.push_state(0, |out| {
-            RecordingWriter::birth_with(config, boot, seed, now, resources, out)
-        });
+        self.queue
+            .push_state(0, |out| RecordingWriter::birth(config, boot, seed, now, resources, out));
         self.writer = RecordingWriter::new(now);
     }
 

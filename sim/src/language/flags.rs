@@ -2,8 +2,8 @@
 
 use super::value::Value;
 use super::{Action, Knobs, Scenario};
+use keel_core::limits::QUOTA_DEFAULT;
 pub(crate) use keel_process::parser::tuning::Tuning;
-use keel_server::config::QUOTA_DEFAULT;
 use std::time::Duration;
 
 impl Value for Tuning {

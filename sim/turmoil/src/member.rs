@@ -10,7 +10,7 @@ use keel_core::storage::planner::FileOptions;
 use keel_core::{Checkpoint, Term};
 use keel_host::logger::go_duration;
 use keel_host::{Failure, Host, Stop};
-use keel_server::config::{CLUSTER_TOKEN_DEFAULT, Listen, default_node};
+use keel_server::config::{CLUSTER_TOKEN_DEFAULT, Listen};
 use keel_server::identity::Authentication;
 use keel_server::identity::passwords::{COSTS, PasswordThreads, Passwords};
 use keel_server::{Config, Handle, Metrics, ServerParts};
@@ -226,7 +226,12 @@ pub(crate) fn default_configs(names: &[String]) -> Vec<Config> {
     let config = |name: &String| {
         let peer_urls = initial.urls_of(name).expect("each member is listed");
         let id = member_id(peer_urls, CLUSTER_TOKEN_DEFAULT);
-        let node = default_node(id, cluster.id, name.clone(), vec![url(name, CLIENT_PORT)]);
+        let client_urls = vec![url(name, CLIENT_PORT)];
+        let node = keel_core::Config {
+            name: name.clone(),
+            client_urls,
+            ..keel_core::Config::new(id, cluster.id)
+        };
         let authentication = Authentication {
             passwords: Passwords::new(*COSTS.start(), INLINE_PASSWORD_THREADS),
             ..Authentication::new(INLINE_PASSWORD_THREADS)

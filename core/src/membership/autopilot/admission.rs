@@ -119,7 +119,6 @@ fn join(id: NodeId, survey: &Survey) -> Option<Admission> {
 
 /// Whether nothing will be sent to a member that has joined a cluster under this id, and still has an empty log. Another
 /// cluster may have added that id too, but the member refuses its messages.
-#[doc(hidden)]
 #[must_use]
 pub fn is_abandoned(cluster: u64, id: NodeId, survey: &Survey) -> bool {
     let awaits_it = |list: &Cluster| list.id == cluster && list.members.contains_key(&id);

@@ -15,7 +15,6 @@ use alloc::sync::Arc;
 pub const REVISION_BUMP: u64 = 1_000_000_000;
 
 /// The bump for a state at `revision`, in a deployment that has `reached` a revision with any of its clusters.
-#[doc(hidden)]
 #[must_use]
 pub fn revision_bump(revision: i64, reached: i64) -> u64 {
     REVISION_BUMP + reached.max(revision).abs_diff(revision)

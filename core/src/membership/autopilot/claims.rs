@@ -18,7 +18,6 @@ const CLAIMS_MAX: usize = 256;
 
 /// What a process does at its URL. A later stage has the better claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[doc(hidden)]
 pub enum ClaimStage {
     /// It must not vote, and counts as silent.
     Withdrawn,
@@ -28,7 +27,6 @@ pub enum ClaimStage {
 
 /// A call or an answer in the name of a peer URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Claim {
     pub url: String,
     /// Where a call has come from.
@@ -41,7 +39,6 @@ pub struct Claim {
 
 /// Two machines that claim one URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Contest {
     pub url: String,
     /// The member on the machine that holds it.
@@ -54,7 +51,6 @@ pub struct Contest {
 
 /// The claims that a member has lately heard.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct Claims {
     /// The longest time between two calls of a peer.
     round: Duration,

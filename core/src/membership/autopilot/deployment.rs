@@ -39,7 +39,6 @@ impl Deployment {
     }
 
     /// What a data directory remembers of the deployment in which it has last run.
-    #[doc(hidden)]
     #[must_use]
     pub fn stamp(&self) -> u64 {
         if self.is_named { crate::archive::digest(&self.name).max(1) } else { 0 }
@@ -47,7 +46,6 @@ impl Deployment {
 
     /// Whether a peer belongs to another deployment, so that its answer counts as silence. Each report comes with
     /// its peer URL. etcd and earlier releases state no deployment.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_stranger(
         &self,

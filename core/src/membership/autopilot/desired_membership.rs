@@ -23,7 +23,7 @@ impl DesiredMembership {
             urls.iter().find(|url| preferred.contains(*url)).or(urls.first()).cloned()
         };
         let peers = cluster.members.values().filter_map(url).collect();
-        DesiredMembership { peers, outdated: BTreeMap::new() }
+        DesiredMembership { peers }
     }
 
     /// All that the flags of a cluster's members, and of hosts without a state, ask for.
@@ -31,7 +31,7 @@ impl DesiredMembership {
         let reports = survey.reports.values();
         let ours = reports.filter(|it| it.running().is_none_or(|it| it.cluster.id == cluster));
         let peers = ours.flat_map(|it| &it.declared).cloned().collect();
-        DesiredMembership { peers, outdated: BTreeMap::new() }
+        DesiredMembership { peers }
     }
 
     /// Whether a member shall stay.
@@ -43,7 +43,7 @@ impl DesiredMembership {
     /// The same with a new URL in place of old ones.
     pub(super) fn replacing(&self, old: &[String], new: &String) -> DesiredMembership {
         let peers = self.peers.iter().filter(|url| !old.contains(url)).chain([new]);
-        DesiredMembership { peers: peers.cloned().collect(), outdated: BTreeMap::new() }
+        DesiredMembership { peers: peers.cloned().collect() }
     }
 
     /// The declaration that replaces this one, by what the members of a cluster declare now. Once the leader
@@ -53,9 +53,7 @@ impl DesiredMembership {
         let others = wishes.values().filter(|wish| ***wish != self.peers);
         let accepted = others.filter(|wish| self.obstacle(wish, &wishes, has_waited).is_none());
         let peers = Peers::clone(accepted.max_by_key(|wish| wish.len())?);
-        let outgrown = self.peers.iter().filter(|_| self.peers.is_subset(&peers));
-        let outdated = outgrown.map(|url| (url.clone(), digest(&self.peers))).collect();
-        Some(DesiredMembership { peers, outdated })
+        Some(DesiredMembership { peers })
     }
 
     /// Why a member's flags are not in force.
@@ -100,8 +98,4 @@ impl DesiredMembership {
         let url = silent.or(wish.first().filter(|_| names_nobody))?;
         Some(Wait::Silent([url.clone()].into()))
     }
-}
-
-fn digest(peers: &Peers) -> u32 {
-    peers.iter().fold(0, |sum, url| crate::storage::wal::checksum(sum, &[url.as_bytes(), b","]))
 }

@@ -87,19 +87,12 @@ impl Autopilot {
         self.recovering = reports.map(|(url, it)| (url.clone(), it.clone())).collect();
     }
 
-    /// Takes in a survey. Every member does so, with each of its surveys.
-    pub fn observe(&mut self, now: Instant, survey: &Survey) {
-        self.observe_with(now, survey, &Signs::default());
-    }
-
-    /// The same, with what else the survey has shown.
-    #[doc(hidden)]
-    pub fn observe_with(&mut self, now: Instant, survey: &Survey, signs: &Signs) {
+    /// Takes in a survey, and what else it has shown. Every member does so, with each of its surveys.
+    pub fn observe(&mut self, now: Instant, survey: &Survey, signs: &Signs) {
         self.seen.observe(now, survey, signs);
     }
 
     /// Whether a cluster has a member without the autopilot, so that its operator changes the membership.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_manual(&self, cluster: &Cluster) -> bool {
         self.seen.plain_member(cluster).is_some()
@@ -133,7 +126,6 @@ impl Autopilot {
 
     /// Whether a member that was `drained` then, and is still a member, restarts to serve clients again. While the
     /// quorum needs it, it outwaits a scale-down that a silent member holds up.
-    #[doc(hidden)]
     #[must_use]
     pub fn must_undrain(&self, now: Instant, survey: &Survey, drained: Instant) -> bool {
         let costs_nothing = self.health().failure_tolerance().is_some_and(|it| it > 0)
@@ -175,7 +167,6 @@ impl Autopilot {
 
     /// The next step of any member, while it has a leader and the cluster [is manual](Autopilot::is_manual). That
     /// leader may lack the autopilot, so followers advise the operator too.
-    #[doc(hidden)]
     #[must_use]
     pub fn assist(&self, now: Instant, survey: &Survey) -> Option<Step> {
         // The committed membership is from before the operator's changes.
@@ -374,9 +365,9 @@ impl Decision<'_> {
 
     fn needs_new_id(&self, id: NodeId, member: &Member) -> bool {
         let Some((_, since)) = self.seen.lost.get(&id) else { return false };
-        // After `member add`, the empty process is about to take that id, unless it runs an earlier release.
+        // After `member add`, the empty process is about to take that id.
         let may_take_id = self.seen.is_added(id, member) && !self.is_long_ago(*since);
-        // Members of earlier releases repair themselves under their old ids.
+        // A member that has joined calls itself empty until the leader has sent it something.
         let stage = self.survey.at(member).map(|report| &report.stage);
         let is_fetching = matches!(stage, Some(MemberStage::Empty { is_fetching: true, .. }));
         is_lost(self.survey, id, member)

@@ -41,29 +41,20 @@ mod wait;
 pub use crate::store::{DesiredMembership, Peers};
 pub use admission::{Admission, Bootstrap, Origin, admission, is_abandoned};
 pub(crate) use admission::{must_replace_itself, share_request_ids, silent_peers};
-#[doc(hidden)]
-pub use bootstrap::Descent;
-pub use bootstrap::{REVISION_BUMP, empty_state, first_state, revision_bump, successor};
+pub use bootstrap::{Descent, REVISION_BUMP, empty_state, first_state, revision_bump, successor};
 pub use claims::{Claim, ClaimStage, Claims, Contest};
 pub use deployment::Deployment;
-#[doc(hidden)]
 pub use fence::{Fence, FenceWatch};
 pub use health::{Health, best_survivor, wait_for_leader};
 pub(crate) use leader::SILENCE_PATIENCE;
 pub use leader::{Autopilot, Removal, Step};
-#[doc(hidden)]
 pub use location::{Relocation, Routes, wait_for_place};
-#[doc(hidden)]
 pub use quarantine::{CopyLabel, QuarantineReason, may_restore_copy};
 pub use report::{MemberStage, Report, Running, Survey};
-#[doc(hidden)]
 pub use settings::{AuthSetupStep, MemberSettings, PeerSettings};
-#[doc(hidden)]
 pub use signs::Signs;
 pub(crate) use split::{ahead_of_own_log, rival_at_start};
-#[doc(hidden)]
 pub use split::{must_yield, rival_to_report};
-#[doc(hidden)]
 pub use standing::{RecoveryWatch, Standing};
 pub(crate) use standing::{has_replacement, upholds_contradiction};
 pub use wait::Wait;

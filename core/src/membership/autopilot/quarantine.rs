@@ -10,7 +10,6 @@ use alloc::vec::Vec;
 
 /// Why files were quarantined.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum QuarantineReason {
     /// They have no label.
     #[default]
@@ -60,7 +59,6 @@ impl QuarantineReason {
 
 /// What is known of a copy. Numbers are zero where its files could not be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct CopyLabel {
     pub reason: QuarantineReason,
     pub cluster: u64,

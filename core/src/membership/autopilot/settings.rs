@@ -18,7 +18,7 @@ pub struct MemberSettings {
     pub rollback: Option<u64>,
 }
 
-/// The settings in a survey, by peer URL. etcd and version 0.2.0 report none.
+/// The settings in a survey, by peer URL. etcd reports none.
 #[derive(Clone, Debug, Default)]
 pub struct PeerSettings(pub BTreeMap<String, MemberSettings>);
 

@@ -73,6 +73,7 @@ fn survey(places: &str, me: u64, size: u64) -> Survey {
             _ => MemberStage::Running(Running {
                 id: id(place, words),
                 cluster: Cluster {
+                    desired: None,
                     id: CLUSTER + u64::from(has(words, "foreign")),
                     ..cluster.clone()
                 },
@@ -173,9 +174,9 @@ fn step(places: &str, size: u64, seconds: u64) -> String {
         unreached: places_with("+calling"),
         ..Signs::default()
     };
-    autopilot.observe_with(Instant(0), &survey, &signs);
-    autopilot.observe_with(now, &survey, &signs);
-    let declaration = DesiredMembership { peers: peers(size), ..DesiredMembership::default() };
+    autopilot.observe(Instant(0), &survey, &signs);
+    autopilot.observe(now, &survey, &signs);
+    let declaration = DesiredMembership { peers: peers(size) };
     in_words(autopilot.lead(now, &survey, Some(&declaration)).expect("it leads"))
 }
 
@@ -250,8 +251,8 @@ fn the_next_to_be_removed_drains_when_clients_can_find_a_member_that_stays() {
         let (survey, mut autopilot) = (survey(places, me, size), Autopilot::new(Duration::ZERO));
         moved.into_iter().for_each(|place| autopilot.on_moved(Instant(0), url(place)));
         let now = Instant(0).after(Duration::from_secs(seconds));
-        autopilot.observe(now, &survey);
-        let declaration = DesiredMembership { peers: peers(size), ..DesiredMembership::default() };
+        autopilot.observe(now, &survey, &Signs::default());
+        let declaration = DesiredMembership { peers: peers(size) };
         let decided = autopilot.must_drain(now, &survey, &declaration);
         assert_eq!(decided, drains, "{places}, at {me} for {size} after {seconds} s");
     }
@@ -261,8 +262,8 @@ fn the_next_to_be_removed_drains_when_clients_can_find_a_member_that_stays() {
 fn a_leader_that_must_go_hands_over_first() {
     let (survey, mut autopilot) =
         (survey("voter voter leader", 3, 1), Autopilot::new(Duration::from_secs(1)));
-    autopilot.observe(Instant(0), &survey);
-    let declaration = DesiredMembership { peers: peers(1), ..DesiredMembership::default() };
+    autopilot.observe(Instant(0), &survey, &Signs::default());
+    let declaration = DesiredMembership { peers: peers(1) };
     let step = autopilot.lead(Instant(0), &survey, Some(&declaration));
     assert_eq!(step, Some(Step::MoveLeader(NodeId(1))));
 }
@@ -273,13 +274,13 @@ fn a_pattern_that_names_no_member_changes_nothing() {
     for report in survey.reports.values_mut() {
         report.declared = (4..=6).map(url).collect();
     }
-    let declaration = DesiredMembership { peers: peers(3), ..DesiredMembership::default() };
+    let declaration = DesiredMembership { peers: peers(3) };
     assert_eq!(declaration.next(CLUSTER, &survey, true), None);
 }
 
 #[test]
 fn a_survivor_that_is_not_declared_takes_in_those_that_are() {
-    let recovered = DesiredMembership { peers: [url(4)].into(), ..DesiredMembership::default() };
+    let recovered = DesiredMembership { peers: [url(4)].into() };
     for (places, size) in [("empty empty silent leader", 3), ("empty empty empty leader=5", 5)] {
         let next = recovered.next(CLUSTER, &survey(places, 4, 3), false);
         assert_eq!(next.map(|it| it.peers), Some(peers(size)), "{places}");
@@ -298,8 +299,8 @@ fn health_counts_the_voters_that_have_caught_up() {
         ("voter+newer voter gone lost lost", None, Some("m1")),
     ] {
         let (survey, mut autopilot) = (survey(places, 1, 3), Autopilot::new(Duration::ZERO));
-        autopilot.observe(Instant(0), &survey);
-        autopilot.observe(Instant(0), &survey);
+        autopilot.observe(Instant(0), &survey, &Signs::default());
+        autopilot.observe(Instant(0), &survey, &Signs::default());
         assert_eq!(autopilot.health().failure_tolerance(), tolerance, "{places}");
         assert_eq!(best_survivor(&survey).map(String::as_str), survivor, "{places}");
     }

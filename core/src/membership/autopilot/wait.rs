@@ -73,27 +73,9 @@ pub enum Wait {
     Fenced(String),
     /// An operator has removed the voter that ran here, and may be about to switch its host off.
     Removed(String),
-    /// A member does not declare what another one does.
-    #[deprecated(note = "members wait for `Rollout` or `Silent`")]
-    Agreement {
-        /// The number of members that the other one declares.
-        size: usize,
-        /// The member that differs.
-        url: String,
-    },
-    /// There is a leader, but no quorum of voters has caught up.
-    #[deprecated(note = "the leader names a member that is not healthy")]
-    Healthy,
-    /// Two empty directories hold the same id.
-    #[deprecated(note = "one of them draws another id")]
-    SameId(String),
-    /// All who answer are empty, but this peer had data when it last answered.
-    #[deprecated(note = "members wait for `Unreached`")]
-    Survivor(String),
 }
 
 impl fmt::Display for Wait {
-    #[allow(deprecated, reason = "programs can still make these values")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("waiting for ")?;
         match self {
@@ -256,10 +238,6 @@ impl fmt::Display for Wait {
                  --autopilot-peers; otherwise it counts as a new host after 60 election timeouts, or once you restart it \
                  without its data directory"
             ),
-            Wait::Agreement { size, url } => write!(f, "{url} to be configured with the same {size} members"),
-            Wait::SameId(url) => write!(f, "{url}, whose directory is a copy of another one"),
-            Wait::Survivor(url) => write!(f, "data: {url} had some when it last answered"),
-            Wait::Healthy => f.write_str("a quorum of the voters to be healthy and caught up"),
         }
     }
 }

@@ -36,7 +36,7 @@ pub enum LogState {
 /// A peer's answer to the request for its member list.
 #[derive(Clone, Debug)]
 pub struct ListReport {
-    /// `None` from etcd and from version 0.1.0, which answer only while they run.
+    /// `None` from etcd, which answers only while it runs.
     pub log: Option<LogState>,
     /// Its cluster, if it runs. It is never empty.
     pub list: Option<Cluster>,

@@ -23,6 +23,7 @@ code!(struct Node {
     outbox,
 } with nothing in long_work, work, is_apply_behind);
 
+#[doc(hidden)]
 impl Node {
     /// Whether the node can be recorded in its current state: all outputs were polled, no snapshot, large write,
     /// long list or defragmentation is in progress, and no request waits for a compaction.

@@ -47,9 +47,7 @@ impl Replay {
     /// If creating the node panicked when it was recorded.
     #[must_use]
     pub fn begin(state: Bytes, steps: u64, parse: Parse) -> Option<Replay> {
-        let mut node = writer::restore_node(&mut Reader::new(state, parse))?;
-        // As in a server: nobody reads the responses, which may not fit the memory.
-        node.reply_with_views();
+        let node = writer::restore_node(&mut Reader::new(state, parse))?;
         Some(Replay { now: node.now(), node, steps })
     }
 

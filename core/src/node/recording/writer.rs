@@ -102,7 +102,7 @@ impl RecordingWriter {
     }
 
     /// Records the arguments of [`Node::with_resources`].
-    pub fn birth_with(
+    pub fn birth(
         config: &Config,
         boot: &Boot,
         seed: u64,

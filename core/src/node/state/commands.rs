@@ -190,9 +190,10 @@ impl StateMachine {
 
     /// Applies a valid membership change, and the desired membership that it may carry.
     pub(crate) fn change_members(&mut self, change: &Change, desired: Option<DesiredMembership>) {
-        Arc::make_mut(&mut self.cluster).apply_change(change);
+        let cluster = Arc::make_mut(&mut self.cluster);
+        cluster.apply_change(change);
         if desired.is_some() {
-            Arc::make_mut(&mut self.auth).carry_membership(desired);
+            cluster.desired = desired;
         }
     }
 

@@ -4,7 +4,7 @@
 //! The entry stays the next one in raft's log while its result is prepared. It is then applied like any
 //! other, in one step that takes this result.
 
-use super::StateMachine;
+use super::{KeptEvents, StateMachine};
 use crate::basics::limits::SMALL_REQUEST_KEYS;
 use crate::command::{Command, Event, Refusal};
 use crate::node::checkpoints::ChangedBytes;
@@ -49,10 +49,6 @@ impl PreparedWrite {
 }
 
 impl StateMachine {
-    pub(crate) fn reply_with_views(&mut self) {
-        self.replies_with_views = true;
-    }
-
     /// Whether a large write has begun.
     pub(crate) fn is_preparing(&self) -> bool {
         self.prepared.is_some()
@@ -93,15 +89,20 @@ impl StateMachine {
 
     /// Runs one step. Beyond the budget, the events are omitted and tombstones borrow their keys. Returns whether
     /// the result is complete.
-    pub(crate) fn step_large_write(&mut self, budget: Option<Budget>) -> bool {
+    pub(crate) fn step_large_write(&mut self, budget: Budget) -> bool {
         let prepared = self.prepared.as_mut().expect("a large write has begun");
-        if budget.is_some_and(|it| prepared.write.written_bytes() > it.checkpoint() as u64) {
+        let is_beyond_budget = prepared.write.written_bytes() > budget.checkpoint() as u64;
+        if is_beyond_budget && self.batch.keeps != KeptEvents::All {
             // The events would keep the keys in the heap.
             prepared.omit_events();
             prepared.write.lend_keys();
         }
-        let events_max = budget.map_or(usize::MAX, Budget::events);
-        prepared.step(&mut self.lessor, if self.batch.discards_events { 0 } else { events_max })
+        let events_max = match self.batch.keeps {
+            KeptEvents::None => 0,
+            KeptEvents::WithinBudget => budget.events(),
+            KeptEvents::All => usize::MAX,
+        };
+        prepared.step(&mut self.lessor, events_max)
     }
 
     /// Takes the prepared result. Returns the reply, which is built only if it `is_awaited`, and the size of
@@ -146,8 +147,7 @@ impl StateMachine {
         match **command {
             Command::Revoke { lease } => self.revoke(lease),
             _ if !is_awaited => Ok(Reply::Done),
-            _ if self.replies_with_views => Ok(Reply::Point(self.view())),
-            _ => Ok(self.store.view().outline_written(Arc::clone(command)).finish().whole()),
+            _ => Ok(Reply::Large { view: self.view(), command: Arc::clone(command) }),
         }
     }
 

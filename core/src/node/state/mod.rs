@@ -41,8 +41,6 @@ pub(super) struct StateMachine {
     batch: UnpublishedChanges,
     /// Whether the leader must check the cluster version again.
     versions_moved: bool,
-    /// See [`Node::reply_with_views`](crate::Node::reply_with_views).
-    replies_with_views: bool,
 }
 
 code!(struct StateMachine {
@@ -54,7 +52,7 @@ code!(struct StateMachine {
     applied,
     batch,
     versions_moved,
-} with nothing in prepared, arrived, lease_restore, replies_with_views);
+} with nothing in prepared, arrived, lease_restore);
 
 /// What has changed since the last published batch.
 #[derive(Debug, Default)]
@@ -63,13 +61,26 @@ struct UnpublishedChanges {
     /// The revision of the last one.
     before: i64,
     events: Vec<Event>,
-    /// Whether nobody wants the events, as in most replays of a stopped member's log.
-    discards_events: bool,
+    keeps: KeptEvents,
     /// Whether the last batch's view keeps files for lenders that the store has released since.
     has_old_lenders: bool,
 }
 
-code!(struct UnpublishedChanges { is_due, before, discards_events } with nothing in events, has_old_lenders);
+code!(struct UnpublishedChanges { is_due, before, keeps } with nothing in events, has_old_lenders);
+
+/// Which events of a large write stay in memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum KeptEvents {
+    /// For a running member, whose hubs read the others from the history.
+    #[default]
+    WithinBudget,
+    /// For a replay of a stopped member's log that wants only the state.
+    None,
+    /// For a replay that reports every change.
+    All,
+}
+
+code!(enum KeptEvents { 1 WithinBudget, 2 None, 3 All });
 
 /// The start and the end.
 impl StateMachine {
@@ -88,7 +99,6 @@ impl StateMachine {
             arrived: None,
             lease_restore: None,
             versions_moved: false,
-            replies_with_views: false,
         }
     }
 
@@ -231,8 +241,8 @@ impl StateMachine {
         mem::take(&mut self.batch.events)
     }
 
-    pub(super) fn set_discards_events(&mut self, discards: bool) {
-        self.batch.discards_events = discards;
+    pub(super) fn set_kept_events(&mut self, keeps: KeptEvents) {
+        self.batch.keeps = keeps;
     }
 
     pub(super) fn take_operations(&mut self) -> Operations {

@@ -1,8 +1,12 @@
 //! The sizes of the files, and the places of chunks in them.
 
 use crate::basics::NodeId;
-use crate::basics::limits::{GROUP_BYTES, PIECE_BYTES, SEGMENT_BYTES, STATE_BYTES};
+use crate::basics::limits::{GROUP_BYTES, PAGE, PIECE_BYTES, SEGMENT_BYTES, STATE_BYTES};
 use crate::storage::disk::File;
+use crate::store::mvcc::{Chunk, ChunkRun};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::ops::Range;
 
 /// The layout of the files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,4 +60,60 @@ pub struct Placed {
     pub at: u64,
     /// Its length in bytes.
     pub len: u64,
+}
+
+impl Placed {
+    /// The chunks at these places, for [`Input::Stored`](crate::Input::Stored). `read` maps or reads a part of a
+    /// file, and is called once for each run of chunks that follow each other.
+    pub fn read_all<E>(
+        places: &[Placed],
+        mut read: impl FnMut(File, Range<u64>) -> Result<Bytes, E>,
+    ) -> Result<Vec<Chunk>, E> {
+        let mut chunks = Vec::with_capacity(places.len());
+        for adjacent in places.chunk_by(Placed::is_followed_by) {
+            let (first, last) = (adjacent[0], adjacent[adjacent.len() - 1]);
+            let run = ChunkRun::new(read(first.file, first.at..last.end())?);
+            let within = |at: u64| usize::try_from(at - first.at).expect("the run is in memory");
+            chunks.extend(adjacent.iter().map(|place| Chunk {
+                number: place.number,
+                version: place.version,
+                bytes: run.chunk(within(place.at)..within(place.end())),
+            }));
+        }
+        Ok(chunks)
+    }
+
+    /// Between two chunks lie the header of a frame, and perhaps the zeros that fill a page.
+    fn is_followed_by(&self, next: &Placed) -> bool {
+        next.file == self.file && (self.end()..=self.end() + 2 * PAGE as u64).contains(&next.at)
+    }
+
+    fn end(&self) -> u64 {
+        self.at + self.len
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn adjacent_chunks_are_read_as_one_run() {
+        let contents = Bytes::from_iter((0..20_000_u32).map(|at| (at % 251) as u8));
+        let places = [(1, 40), (1, 88), (1, 19_000), (2, 19_048), (2, 40)].map(|(file, at)| {
+            Placed { number: at, version: 1, file: File::State(file), at, len: 10 }
+        });
+        let mut parts = Vec::new();
+        let chunks = Placed::read_all(&places, |_, part| {
+            parts.push(part.clone());
+            Ok::<_, ()>(contents.slice(part.start as usize..part.end as usize))
+        });
+        assert_eq!(parts, [40..98, 19_000..19_010, 19_048..19_058, 40..50]);
+        let expected = places.map(|Placed { number, version, at, .. }| Chunk {
+            number,
+            version,
+            bytes: contents[at as usize..][..10].to_vec().into(),
+        });
+        assert_eq!(chunks, Ok(expected.into()));
+    }
 }

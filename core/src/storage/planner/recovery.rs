@@ -35,6 +35,13 @@ pub struct Recovered {
 }
 
 impl Recovered {
+    /// Whether the member has neither voted nor stored an entry. It may have a file all the same, if it has
+    /// crashed before its first write.
+    #[must_use]
+    pub fn is_blank(&self) -> bool {
+        self.checkpoint.is_none() && self.entries.is_empty() && self.hard == HardState::default()
+    }
+
     /// Copies the entries that a member with this budget of memory keeps for its followers. They outlast the next
     /// checkpoint, and as slices they would keep the segments that it removes on the disk.
     #[doc(hidden)]

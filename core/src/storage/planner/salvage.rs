@@ -30,7 +30,6 @@ pub fn salvage(files: &BTreeMap<File, Bytes>) -> Salvaged {
 
 /// The same from the newest checkpoint that can be read without its damaged frames. This is not a state that the
 /// member has had: what those frames held is missing, or has an older value.
-#[doc(hidden)]
 #[must_use]
 pub fn salvage_skipping_damage(files: &BTreeMap<File, Bytes>) -> Salvaged {
     salvage_files(files, true)

@@ -135,6 +135,7 @@ impl SpaceLedger {
 }
 
 #[doc(hidden)]
+#[doc(hidden)]
 impl Planner {
     /// From when on the driver's next turn calls [`review_space`](Planner::review_space). While the disk
     /// [is short](Planner::is_disk_short), it wakes up for that.

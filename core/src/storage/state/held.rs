@@ -40,7 +40,7 @@ mod tests {
     fn a_view_holds_the_files_from_before_it_once_a_removed_one_shows_that() {
         let (mut held, mut store) = (HeldFiles::default(), Store::new());
         let [first, second, current] = [4, 8, 12].map(|next_file| {
-            store.adopt(&Chunk { number: 0, version: 1, bytes: bytes::Bytes::new() });
+            store.adopt(&Chunk { number: 0, version: 1, bytes: Default::default() });
             held.review(&store.view(), next_file, None);
             store.view()
         });

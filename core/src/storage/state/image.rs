@@ -27,7 +27,7 @@ pub struct CheckpointImage {
     /// those whose number and version were used before.
     pub lineage: u64,
     /// The sealed chunks of the history, by ascending number. Empty if they are read one at a time.
-    pub chunks: Vec<ImageChunk>,
+    pub chunks: Vec<Chunk>,
     /// The open tail of the history: the chunk that is still appended to.
     pub tail: Bytes,
     /// The removed versions in the chunks and the tail ([`KvView::dead`]).
@@ -38,7 +38,7 @@ pub struct CheckpointImage {
     pub alarms: Bytes,
     /// The membership, from [`encode_cluster`].
     pub cluster: Bytes,
-    /// Users and roles, from [`encode_auth`].
+    /// Users and roles, and the desired membership, from [`encode_auth`].
     pub auth: Bytes,
     /// Raft's configuration, from [`encode_config`].
     pub config: Bytes,
@@ -76,7 +76,7 @@ pub(crate) enum Chunks {
     /// Read from the key space.
     FromView(KvView),
     /// Listed here, by ascending number.
-    Listed(Vec<ImageChunk>),
+    Listed(Vec<Chunk>),
 }
 
 impl Chunks {
@@ -125,22 +125,10 @@ impl Chunks {
             Chunks::FromView(kv) => kv.first_chunk_from(number),
             Chunks::Listed(chunks) => {
                 let before = chunks.partition_point(|chunk| chunk.number < number);
-                let ImageChunk { number, version, bytes } = chunks.get(before)?.clone();
-                Some(Chunk { number, version, bytes }.into())
+                Some(chunks.get(before)?.clone().into())
             }
         }
     }
-}
-
-/// A sealed chunk of the history.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ImageChunk {
-    /// The chunk's number.
-    pub number: u64,
-    /// The chunk's version, which changes when its bytes change.
-    pub version: u64,
-    /// The chunk's encoded records.
-    pub bytes: Bytes,
 }
 
 impl CheckpointImage {
@@ -164,15 +152,8 @@ impl CheckpointImage {
             leases: Bytes::new(),
             alarms: Bytes::from(encode_alarms(&checkpoint.alarms)),
             cluster: Bytes::from(encode_cluster(&checkpoint.cluster)),
-            auth: Bytes::from(encode_auth(&checkpoint.auth)),
+            auth: Bytes::from(encode_auth(&checkpoint.auth, checkpoint.cluster.desired.as_ref())),
             config: Bytes::from(encode_config(&checkpoint.config)),
         }
-    }
-}
-
-impl From<Chunk> for ImageChunk {
-    fn from(chunk: Chunk) -> ImageChunk {
-        let Chunk { number, version, bytes } = chunk;
-        ImageChunk { number, version, bytes }
     }
 }

@@ -12,6 +12,7 @@ mod frame;
 mod held;
 pub mod image;
 mod manifest;
+mod number_stack;
 mod reception;
 mod recovery;
 mod retention;
@@ -55,7 +56,7 @@ pub struct RestoredImage {
     /// The oldest revision that is still readable.
     pub compacted: i64,
     /// The sealed chunks of the history, by ascending number.
-    pub chunks: Vec<image::ImageChunk>,
+    pub chunks: Vec<mvcc::Chunk>,
     /// The open tail of the history: the chunk that is still appended to.
     pub tail: Bytes,
     /// The removed versions in the chunks and the tail. Empty for files older than this field.

@@ -3,8 +3,7 @@
 use super::RestoredImage;
 use super::codec::{decode_alarms, decode_auth, decode_cluster, decode_config, decode_leases};
 use super::files::StateFiles;
-use super::frame::{FrameKind, VERSION};
-use super::image::ImageChunk;
+use super::frame::{FrameKind, FrameRef, VERSION};
 use super::manifest::{ListedFile, MANIFEST_BYTES, Manifest, decode_list};
 use super::retention::{FIRST_SLOT, RetainedCheckpoint, RetainedCheckpoints};
 use super::scan::{ScannedFile, ScannedFiles};
@@ -13,7 +12,8 @@ use crate::basics::limits::PAGE;
 use crate::basics::{Index, NodeId, Term};
 use crate::storage::disk::{Damage, DiskOp, File};
 use crate::storage::planner::layout::FileOptions;
-use crate::store::auth::Auth;
+use crate::store::Cluster;
+use crate::store::mvcc::Chunk;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
 use alloc::vec::Vec;
@@ -125,7 +125,7 @@ impl CheckpointScan {
             return Ok(files);
         };
         let mut list = None;
-        scanned.read(last, |frame| {
+        scanned.read(last, |FrameRef { frame, .. }| {
             if frame.kind == FrameKind::Listing {
                 list = Some(decode_list(&frame.body)?);
             }
@@ -140,7 +140,7 @@ impl CheckpointScan {
     /// Reads all files of the checkpoint.
     pub(crate) fn read(&self, fed: &ScannedFiles) -> Result<ReadCheckpoint, Damage> {
         let mut ledger = SpaceUsage::default();
-        let mut bodies: BTreeMap<u64, ImageChunk> = BTreeMap::new();
+        let mut bodies: BTreeMap<u64, Chunk> = BTreeMap::new();
         let listed = self.listed(fed)?;
         let mut open = None;
         for &file in &listed {
@@ -201,15 +201,14 @@ pub(crate) fn resume(
 /// Adds all frames of a file to `ledger` and its chunks to `bodies`. Returns the format's version.
 fn add_frames(
     ledger: &mut SpaceUsage,
-    bodies: &mut BTreeMap<u64, ImageChunk>,
+    bodies: &mut BTreeMap<u64, Chunk>,
     file: ListedFile,
     scanned: &ScannedFile,
 ) -> Result<u64, Damage> {
-    let format = scanned.read(file, |frame| {
-        ledger.add_frame(file.number, frame)?;
-        if frame.kind == FrameKind::Chunk {
-            let (number, version) = (frame.number, frame.version);
-            bodies.insert(number, ImageChunk { number, version, bytes: frame.body.clone() });
+    let format = scanned.read(file, |found| {
+        ledger.add_frame(file.number, &found.frame)?;
+        if found.frame.kind == FrameKind::Chunk {
+            bodies.insert(found.frame.number, scanned.chunk(found));
         }
         Some(())
     })?;
@@ -221,8 +220,10 @@ fn add_frames(
 pub(super) fn restored_image<'a>(
     manifest: &Manifest,
     single: impl Fn(FrameKind) -> Option<&'a Bytes>,
-    chunks: Vec<ImageChunk>,
+    chunks: Vec<Chunk>,
 ) -> Option<RestoredImage> {
+    let (auth, desired) =
+        single(FrameKind::Auth).map_or(Some(Default::default()), |auth| decode_auth(auth))?;
     Some(RestoredImage {
         index: manifest.index,
         term: manifest.term,
@@ -233,8 +234,8 @@ pub(super) fn restored_image<'a>(
         dead: single(FrameKind::Dead).cloned().unwrap_or_default(),
         leases: decode_leases(single(FrameKind::Leases)?)?,
         alarms: decode_alarms(single(FrameKind::Alarms)?)?,
-        cluster: decode_cluster(single(FrameKind::Cluster)?)?,
-        auth: single(FrameKind::Auth).map_or(Some(Auth::default()), |auth| decode_auth(auth))?,
+        cluster: Cluster { desired, ..decode_cluster(single(FrameKind::Cluster)?)? },
+        auth,
         config: decode_config(single(FrameKind::Config)?)?,
         compaction: manifest.compaction,
     })

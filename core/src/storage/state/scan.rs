@@ -1,9 +1,10 @@
 //! The frames of a state file, checked once. A store may be larger than the memory, and each further look at
 //! its bytes would read them from the disk again.
 
-use super::frame::{FRAME_BYTES, Frame, FrameKind, FrameRef, Frames, VERSION};
+use super::frame::{FRAME_BYTES, FrameKind, FrameRef, Frames, VERSION};
 use super::manifest::ListedFile;
 use crate::storage::disk::{Damage, File};
+use crate::store::mvcc::{Chunk, ChunkRun};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -16,6 +17,8 @@ pub(crate) type ScannedFiles = BTreeMap<u64, ScannedFile>;
 pub(crate) struct ScannedFile {
     /// The file's length.
     pub(super) len: u64,
+    /// All of it.
+    run: ChunkRun,
     /// Each frame, and the chain after it.
     frames: Vec<(FrameRef, u32)>,
     /// Where an invalid one begins. That is damage only if a manifest names more of the file.
@@ -42,23 +45,34 @@ impl ScannedFile {
         loop {
             match reader.next().or_else(|at| on_damage(&mut reader, at).map(Some).ok_or(at)) {
                 Ok(Some(found)) => frames.push((found, reader.chain())),
-                end => return ScannedFile { len, frames, invalid_at: end.err() },
+                end => {
+                    let run = ChunkRun::new(bytes.clone());
+                    return ScannedFile { len, run, frames, invalid_at: end.err() };
+                }
             }
         }
+    }
+
+    /// The chunk in one of its frames.
+    pub(super) fn chunk(&self, FrameRef { frame, body_at }: &FrameRef) -> Chunk {
+        let at = usize::try_from(*body_at).expect("the file is in memory");
+        let bytes = self.run.chunk(at..at + frame.body.len());
+        Chunk { number: frame.number, version: frame.version, bytes }
     }
 
     /// Passes on the frames that a manifest names, and returns the format's version.
     pub(super) fn read(
         &self,
         file: ListedFile,
-        mut each: impl FnMut(&Frame) -> Option<()>,
+        mut each: impl FnMut(&FrameRef) -> Option<()>,
     ) -> Result<u64, Damage> {
         let damage = |at, why| Damage { file: File::State(file.number), at, why };
         if self.len < file.len {
             return Err(damage(0, "the state file is too short"));
         }
         let (mut format, mut last_chain) = (VERSION, 0);
-        for (nth, (FrameRef { frame, body_at }, chain)) in self.frames.iter().enumerate() {
+        for (nth, (found, chain)) in self.frames.iter().enumerate() {
+            let FrameRef { frame, body_at } = found;
             let at = body_at - FRAME_BYTES as u64;
             if at >= file.len {
                 break;
@@ -76,7 +90,7 @@ impl ScannedFile {
                     return Err(damage(0, "the state file has a format of another version"));
                 }
             }
-            each(frame).ok_or(damage(*body_at, "an invalid frame"))?;
+            each(found).ok_or(damage(*body_at, "an invalid frame"))?;
             last_chain = *chain;
         }
         match self.invalid_at.filter(|at| *at < file.len) {

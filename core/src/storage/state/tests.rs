@@ -4,7 +4,7 @@
 use super::codec::{encode_alarms, encode_auth, encode_cluster, encode_config, encode_leases};
 use super::files::StateFiles;
 use super::frame::{Frame, FrameKind, Frames, VERSION, encode_numbers};
-use super::image::{CheckpointImage, ImageChunk};
+use super::image::CheckpointImage;
 use super::manifest::{LISTED_MAX, ListedFile, Manifest, decode_list, encode_list};
 use super::recovery::{ManifestSlots, read_manifest, resume};
 use super::scan::{ScannedFile, ScannedFiles};
@@ -15,7 +15,7 @@ use crate::command::{HardState, Write};
 use crate::raft::Configuration;
 use crate::storage::disk::{DiskOp, File, Lane};
 use crate::storage::planner::{FileOptions, Placed, Planner, Recovery};
-use crate::store::mvcc::{CompactionHash, UnfinishedCompaction};
+use crate::store::mvcc::{Chunk, CompactionHash, UnfinishedCompaction};
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -27,7 +27,7 @@ fn options() -> FileOptions {
     FileOptions { state_bytes: PAGE as u64, cluster: 3, node: NodeId(7), ..FileOptions::default() }
 }
 
-fn image(index: u64, chunks: Vec<ImageChunk>) -> CheckpointImage {
+fn image(index: u64, chunks: Vec<Chunk>) -> CheckpointImage {
     CheckpointImage {
         index: Index(index),
         term: Term(1),
@@ -40,7 +40,7 @@ fn image(index: u64, chunks: Vec<ImageChunk>) -> CheckpointImage {
         leases: Bytes::from(encode_leases(&[])),
         alarms: Bytes::from(encode_alarms(&[])),
         cluster: Bytes::from(encode_cluster(&crate::store::Cluster::default())),
-        auth: Bytes::from(encode_auth(&crate::store::auth::Auth::default())),
+        auth: Bytes::from(encode_auth(&crate::store::auth::Auth::default(), None)),
         config: Bytes::from(encode_config(&Configuration::default())),
     }
 }
@@ -87,7 +87,7 @@ fn run_in_short_steps(planner: &mut Planner, disk: &mut BTreeMap<File, Vec<u8>>)
     }
 }
 
-fn recovered_chunks(disk: &BTreeMap<File, Vec<u8>>) -> Vec<ImageChunk> {
+fn recovered_chunks(disk: &BTreeMap<File, Vec<u8>>) -> Vec<Chunk> {
     let listed = disk.iter().map(|(file, bytes)| (*file, bytes.len() as u64));
     let mut recovery = Recovery::new(options(), listed.collect::<Vec<_>>());
     while let Some(file) = recovery.wants() {
@@ -100,8 +100,8 @@ fn recovered_chunks(disk: &BTreeMap<File, Vec<u8>>) -> Vec<ImageChunk> {
 #[test]
 fn many_chunks_are_stored_removed_and_rewritten_in_short_steps() {
     const CHUNKS: u64 = 50_000;
-    let chunks = |is_kept: fn(&u64) -> bool| -> Vec<ImageChunk> {
-        let chunk = |number| ImageChunk { number, version: 1, bytes: Bytes::from_static(b"few") };
+    let chunks = |is_kept: fn(&u64) -> bool| -> Vec<Chunk> {
+        let chunk = |number| Chunk { number, version: 1, bytes: Bytes::from_static(b"few").into() };
         (0..CHUNKS).filter(is_kept).map(chunk).collect()
     };
     let options = FileOptions { state_bytes: 1 << 20, segment_bytes: 1 << 16, ..options() };
@@ -129,7 +129,7 @@ fn a_slot_too_small_for_its_files_points_to_a_list() {
     let (mut files, mut disk) = (StateFiles::create(options()), BTreeMap::new());
     let chunk = |number: u64| {
         let bytes = Bytes::from(vec![number as u8; PAGE - 200]);
-        ImageChunk { number, version: 1, bytes }
+        Chunk { number, version: 1, bytes: bytes.into() }
     };
     for round in 1..=3 {
         let count = LISTED_MAX as u64 + round * 5;
@@ -158,7 +158,7 @@ fn a_checkpoint_costs_what_is_new() {
     let (mut files, mut disk) = (StateFiles::create(options), BTreeMap::new());
     let chunk = |number: u64| {
         let bytes = Bytes::from(vec![number as u8; 10_000]);
-        ImageChunk { number, version: 1, bytes }
+        Chunk { number, version: 1, bytes: bytes.into() }
     };
     store(&mut files, 1, image(1, (0..500).map(chunk).collect()));
     run(&mut files, &mut disk);
@@ -181,7 +181,8 @@ fn a_checkpoint_costs_what_is_new() {
 #[test]
 fn a_long_history_is_looked_at_by_steps() {
     let (mut files, mut disk) = (StateFiles::create(FileOptions::default()), BTreeMap::new());
-    let chunk = |number: u64| ImageChunk { number, version: 1, bytes: Bytes::from_static(b"few") };
+    let chunk =
+        |number: u64| Chunk { number, version: 1, bytes: Bytes::from_static(b"few").into() };
     store(&mut files, 1, image(1, (0..5000).map(chunk).collect()));
     run(&mut files, &mut disk);
     store(&mut files, 2, image(2, (0..5001).map(chunk).collect()));

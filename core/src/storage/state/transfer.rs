@@ -6,7 +6,7 @@
 
 use super::RestoredImage;
 use super::frame::{FRAME_BYTES, Frame, FrameKind, VERSION, read_header};
-use super::image::{CheckpointImage, ImageChunk};
+use super::image::CheckpointImage;
 use super::manifest::{MAGIC, Manifest};
 use super::recovery::restored_image;
 use super::search::singles;
@@ -216,7 +216,6 @@ impl StateDecoder {
             return Err("the disk has not stored it as it was received");
         }
         let is_whole = self.unread.len == 0 && self.header.is_none();
-        let chunks = chunks.into_iter().map(ImageChunk::from).collect();
         let manifest = self.manifest.as_ref().filter(|_| is_whole);
         manifest
             .and_then(|manifest| restored_image(manifest, |kind| self.others.get(&kind), chunks))

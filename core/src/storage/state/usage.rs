@@ -5,8 +5,9 @@
 
 use super::frame::{Frame, FrameKind, decode_numbers};
 use super::manifest::ListedFile;
-use crate::basics::PagedMap;
+use super::number_stack::NumberStack;
 use crate::basics::limits::{PAGE, STEP_WORK_MAX};
+use crate::basics::{PagedMap, SparseMap};
 use crate::storage::disk_budget::worth_freeing;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -59,7 +60,7 @@ pub(super) struct FileUsage {
     /// The size of its live frames.
     pub live: u64,
     /// The numbers of all chunks in the file.
-    chunks: Vec<u64>,
+    chunks: NumberStack,
 }
 
 impl FileUsage {
@@ -78,7 +79,7 @@ impl FileUsage {
 #[derive(Clone, Debug, Default)]
 pub(super) struct SpaceUsage {
     pub files: BTreeMap<u64, FileUsage>,
-    live: PagedMap<u64, ChunkPosition>,
+    live: SparseMap<ChunkPosition>,
     dead: PagedMap<u64, DeadChunk>,
     singles: BTreeMap<FrameKind, NewestFrame>,
     /// The chunks that were looked up, added or removed, by which steps bound their work.
@@ -122,7 +123,7 @@ impl SpaceUsage {
         let (version, bytes) = (frame.version, u32::try_from(frame.bytes()).ok()?);
         let mut copies = 1;
         self.visits += 1;
-        if let Some(old) = self.live.get(&frame.number).copied() {
+        if let Some(old) = self.live.get(frame.number).copied() {
             copies += old.copies;
             self.usage(old.file).live -= u64::from(old.bytes);
         }
@@ -131,7 +132,7 @@ impl SpaceUsage {
             self.usage(dead.file).live -= NUMBER_BYTES;
         }
         let place = ChunkPosition { version, live_version: version, file, bytes, copies };
-        self.live.insert(frame.number, place);
+        *self.live.get_or_insert(frame.number, || place) = place;
         let usage = self.usage(file);
         usage.live += u64::from(bytes);
         usage.chunks.push(frame.number);
@@ -140,7 +141,7 @@ impl SpaceUsage {
 
     /// Notes that only this version of a live chunk, whose frame would have this size, is still needed.
     pub(super) fn thin(&mut self, number: u64, version: u64, bytes: u64) {
-        let place = self.live.get_mut(&number).expect("it is stored");
+        let place = self.live.get_mut(number).expect("it is stored");
         assert_eq!(version & !place.live_version, 0, "a sealed chunk only loses records");
         // The size was read from a mapped file, and may be damaged.
         let (file, lost) =
@@ -151,7 +152,8 @@ impl SpaceUsage {
 
     fn add_removed_chunk(&mut self, file: u64, number: u64) {
         self.visits += 1;
-        let copies = if let Some(place) = self.live.remove(&number) {
+        let copies = if let Some(place) = self.live.get(number).copied() {
+            self.live.remove(number);
             self.usage(place.file).live -= u64::from(place.bytes);
             place.copies
         } else if let Some(dead) = self.dead.get(&number).copied() {
@@ -174,17 +176,18 @@ impl SpaceUsage {
 
     /// The number after that of the last live chunk.
     pub(super) fn chunks_end(&self) -> u64 {
-        self.live.last().map_or(0, |(number, _)| number + 1)
+        self.live.last().map_or(0, |number| number + 1)
     }
 
     /// The live chunks from this number on, ascending.
     pub(super) fn live_from(&self, number: u64) -> impl Iterator<Item = u64> {
-        self.live.iter_from(&number).map(|(number, _)| *number)
+        self.live.iter_from(number).map(|(number, _)| number)
     }
 
     /// The chunks that have a frame in `file`, ascending.
     pub(super) fn chunks_in(&self, file: u64) -> Vec<u64> {
-        let mut chunks = self.files.get(&file).map(|it| it.chunks.clone()).unwrap_or_default();
+        let mut stack = self.files.get(&file).map(|it| it.chunks.clone()).unwrap_or_default();
+        let mut chunks = Vec::from_iter(core::iter::from_fn(|| stack.pop()));
         chunks.sort_unstable();
         chunks.dedup();
         chunks
@@ -192,7 +195,7 @@ impl SpaceUsage {
 
     /// The location of a live chunk.
     pub(super) fn chunk_position(&self, number: u64) -> Option<&ChunkPosition> {
-        self.live.get(&number)
+        self.live.get(number)
     }
 
     /// The body of the newest frame of a kind that counts only once.
@@ -248,7 +251,7 @@ impl SpaceUsage {
 
     fn forget_copy(&mut self, number: u64) {
         self.visits += 1;
-        if let Some(place) = self.live.get_mut(&number) {
+        if let Some(place) = self.live.get_mut(number) {
             place.copies -= 1;
             assert!(place.copies > 0, "a live chunk's own frame counts");
             return;
@@ -271,7 +274,7 @@ impl SpaceUsage {
 
     /// Counts the live bytes of each file anew.
     pub(super) fn assert_invariants(&self) {
-        let chunks = self.live.iter().map(|(_, it)| (it.file, u64::from(it.bytes)));
+        let chunks = self.live.iter_from(0).map(|(_, it)| (it.file, u64::from(it.bytes)));
         let removals = self.dead.iter().map(|(_, it)| (it.file, NUMBER_BYTES));
         let singles = self
             .singles

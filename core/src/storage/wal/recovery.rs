@@ -11,7 +11,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// Whose a damaged log is, and how far it is known to be committed.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogOwner {
     pub cluster: u64,

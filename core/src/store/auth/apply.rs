@@ -10,6 +10,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
+#[doc(hidden)]
 impl Auth {
     /// Applies a request. The caller has checked the permission, and manages the tokens. Clones of
     /// `auth` do not change.
@@ -244,7 +245,6 @@ impl Auth {
     }
 
     /// Whether a role would keep some access to the permission's range that a grant of it should take away.
-    #[doc(hidden)]
     #[must_use]
     pub fn grant_keeps_access(&self, role: &str, new: &Permission) -> bool {
         let Some(granted) = self.roles.get(role) else { return false };

@@ -13,7 +13,6 @@
 //! only hashes, and the names of users whose password was correct.
 
 mod apply;
-mod compat;
 mod inverted;
 mod permit;
 mod rights;
@@ -32,7 +31,6 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use compat::CarriedMembership;
 use rights::Rights;
 
 /// The name of the user that must exist before authentication can be enabled, and of the role that
@@ -70,7 +68,6 @@ pub struct Auth {
     /// members cached them at different moments, they could decide differently about the same entry
     /// (etcd issue 14571).
     rights: BTreeMap<Arc<str>, Arc<Rights>>,
-    carried: CarriedMembership,
 }
 
 impl Default for Auth {
@@ -82,6 +79,7 @@ impl Default for Auth {
 
 impl Auth {
     /// Restores users and roles from their stored parts.
+    #[doc(hidden)]
     #[must_use]
     pub fn new(
         enabled: Option<bool>,
@@ -89,10 +87,9 @@ impl Auth {
         users: BTreeMap<String, User>,
         roles: BTreeMap<String, Role>,
     ) -> Auth {
-        let (rights, carried) = (BTreeMap::new(), CarriedMembership::default());
+        let rights = BTreeMap::new();
         let (users, roles) = (Arc::new(users), Arc::new(roles));
-        let mut auth =
-            Auth { enabled, revision, users: Arc::clone(&users), roles, rights, carried };
+        let mut auth = Auth { enabled, revision, users: Arc::clone(&users), roles, rights };
         if !mutant!(RightsNotRestored) {
             auth.derive_rights(users.keys().map(String::as_str));
         }
@@ -106,6 +103,7 @@ impl Auth {
     }
 
     /// The authentication setting; `None` if authentication was never enabled.
+    #[doc(hidden)]
     #[must_use]
     pub fn enabled(&self) -> Option<bool> {
         self.enabled
@@ -147,18 +145,16 @@ impl Auth {
 
 impl Code for Auth {
     fn encode(&self, out: &mut Writer) {
-        let Auth { enabled, revision, users, roles, rights: _, carried } = self;
+        let Auth { enabled, revision, users, roles, rights: _ } = self;
         enabled.encode(out);
         revision.encode(out);
         users.encode(out);
         roles.encode(out);
-        carried.encode(out);
     }
 
     fn decode(from: &mut Reader) -> Option<Auth> {
         let (enabled, revision) = Code::decode(from)?;
         let (users, roles) = Code::decode(from)?;
-        let carried = Code::decode(from)?;
-        Some(Auth { carried, ..Auth::new(enabled, revision, users, roles) })
+        Some(Auth::new(enabled, revision, users, roles))
     }
 }

@@ -35,6 +35,7 @@ impl Auth {
     /// # Errors
     ///
     /// The reason for the denial.
+    #[doc(hidden)]
     pub fn permit(
         &self,
         by: Option<&Identity>,
@@ -94,6 +95,7 @@ impl Auth {
     /// # Errors
     ///
     /// The reason for the denial.
+    #[doc(hidden)]
     pub fn permit_all(&self, by: Option<&Identity>) -> Result<(), Denial> {
         if self.is_enabled() { self.permit_root(by.unwrap_or(&ANONYMOUS)) } else { Ok(()) }
     }

@@ -8,11 +8,11 @@
 //! Its keys are then scattered over the files, which slows down whoever reads them. So only deletions beyond
 //! the budget, on a full disk or in a tool borrow.
 
-use super::chunk::{CHUNK_POSITIONS, ChunkRecords, RecordLink, set_bits, step_back};
+use super::chunk::{CHUNK_POSITIONS, ChunkRecords, RecordLink, step_back};
 use super::history::{History, slot};
 use super::read_ahead::ReadAhead;
-use super::sparse::SparseMap;
 use super::store::Store;
+use crate::basics::{SparseMap, set_bits};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -286,7 +286,7 @@ mod tests {
 
     /// Moves the chunks of a view into new files, and returns those.
     fn end_checkpoint(store: &mut Store, view: KvView) -> Vec<Chunk> {
-        let copy = |chunk: Chunk| Chunk { bytes: Bytes::copy_from_slice(&chunk.bytes), ..chunk };
+        let copy = |chunk: Chunk| Chunk { bytes: chunk.bytes.to_vec().into(), ..chunk };
         let files = view.chunks().map(copy).filter(|chunk| store.adopt(chunk)).collect();
         store.begin_release();
         files

@@ -12,8 +12,9 @@
 
 use super::borrowed::BorrowingBody;
 use super::checksum::PrefixChecksum;
+use super::chunk_bytes::ChunkBytes;
 use super::record::{self, Fields};
-use crate::basics::{Revision, varint};
+use crate::basics::{Revision, set_bits, varint};
 use alloc::borrow::Cow;
 use alloc::sync::Arc;
 use alloc::vec;
@@ -35,7 +36,7 @@ pub struct Chunk {
     /// Changes when the chunk is rewritten: the value of its `present` bits.
     pub version: u64,
     /// The encoded chunk.
-    pub bytes: Bytes,
+    pub bytes: ChunkBytes,
 }
 
 /// A [`Chunk`] whose bytes need not be in one buffer, so that large values reach a file without a copy.
@@ -55,7 +56,7 @@ pub(crate) struct ScatteredChunk {
 impl From<Chunk> for ScatteredChunk {
     fn from(Chunk { number, version, bytes }: Chunk) -> ScatteredChunk {
         let (records, checksum) = Default::default();
-        ScatteredChunk { number, version, front: bytes, records, checksum, crc: None }
+        ScatteredChunk { number, version, front: bytes.to_bytes(), records, checksum, crc: None }
     }
 }
 
@@ -161,14 +162,32 @@ pub(super) fn step_back(at: u64, distance: u64) -> Option<u64> {
 #[derive(Clone, Debug)]
 pub(super) enum ChunkBody {
     /// Encoded as in a file.
-    Packed(Bytes),
-    /// Each record in its own allocation: the tail, and chunks of large values.
-    Unpacked(Arc<Vec<Bytes>>, PrefixChecksum),
+    Packed(ChunkBytes),
+    /// Behind a pointer, since few chunks are loose, and none for longer than until the next checkpoint.
+    Loose(Arc<LooseBody>),
+}
+
+#[derive(Debug)]
+pub(super) enum LooseBody {
+    /// Each record in its own allocation, for large values.
+    Unpacked(Vec<Bytes>, PrefixChecksum),
     /// Without the records of its tombstones, which the versions that they delete have too.
     Borrowing(BorrowingBody),
 }
 
-/// A chunk's records, and the positions that have one.
+/// A body with just the present records, and all of their bytes.
+enum ExactBody<'a> {
+    Packed(&'a ChunkBytes),
+    Unpacked(Cow<'a, [Bytes]>, PrefixChecksum),
+}
+
+impl ChunkBody {
+    fn unpacked(records: Vec<Bytes>, checksum: PrefixChecksum) -> ChunkBody {
+        ChunkBody::Loose(Arc::new(LooseBody::Unpacked(records, checksum)))
+    }
+}
+
+/// A chunk's records, and the positions that have one. An old store may have one for each key, so this is kept small.
 #[derive(Clone, Debug)]
 pub(super) struct ChunkRecords {
     pub(super) base: i64,
@@ -178,20 +197,26 @@ pub(super) struct ChunkRecords {
     in_body: u64,
     /// Whether the body is a part of a file, so that a smaller copy would take memory instead of freeing it.
     is_mapped: bool,
-    /// The CRC-32 of the encoded chunk when it was made; `None` while it is being restored.
-    pub(super) crc: Option<u32>,
+    /// The CRC-32 of the encoded chunk when it was made; `None` while it is being restored. As bytes, it needs no
+    /// padding.
+    crc: Option<[u8; 4]>,
 }
 
 impl ChunkRecords {
     /// A chunk of records that are known to be intact.
     pub(super) fn new(base: i64, present: u64, body: ChunkBody) -> ChunkRecords {
-        let chunk =
+        let mut chunk =
             ChunkRecords { base, present, body, in_body: present, is_mapped: false, crc: None };
-        ChunkRecords { crc: Some(chunk.compute_crc()), ..chunk }
+        chunk.set_crc(chunk.compute_crc());
+        chunk
+    }
+
+    pub(super) fn set_crc(&mut self, crc: u32) {
+        self.crc = Some(crc.to_ne_bytes());
     }
 
     /// Replaces the body by the encoded chunk in a file, which has records for these positions.
-    pub(super) fn map_to(&mut self, bytes: Bytes, in_body: u64) {
+    pub(super) fn map_to(&mut self, bytes: ChunkBytes, in_body: u64) {
         (self.body, self.in_body, self.is_mapped) = (ChunkBody::Packed(bytes), in_body, true);
     }
 
@@ -199,35 +224,43 @@ impl ChunkRecords {
         self.is_mapped
     }
 
+    fn loose(&self) -> Option<&LooseBody> {
+        let ChunkBody::Loose(body) = &self.body else { return None };
+        Some(body)
+    }
+
     pub(super) fn borrowing(&self) -> Option<&BorrowingBody> {
-        let ChunkBody::Borrowing(body) = &self.body else { return None };
+        let LooseBody::Borrowing(body) = self.loose()? else { return None };
         Some(body)
     }
 
     /// Replaces the body by one with the same records.
     pub(super) fn set_borrowing(&mut self, body: BorrowingBody) {
-        self.body = ChunkBody::Borrowing(body);
+        self.body = ChunkBody::Loose(Arc::new(LooseBody::Borrowing(body)));
     }
 
-    /// A body with just the present records, and all of their bytes.
-    fn exact_body(&self) -> Cow<'_, ChunkBody> {
-        if self.in_body == self.present && self.borrowing().is_none() {
-            return Cow::Borrowed(&self.body);
+    fn exact_body(&self) -> ExactBody<'_> {
+        if self.in_body == self.present {
+            if let ChunkBody::Packed(bytes) = &self.body {
+                return ExactBody::Packed(bytes);
+            }
+            if let Some(LooseBody::Unpacked(records, checksum)) = self.loose() {
+                return ExactBody::Unpacked(records.into(), *checksum);
+            }
         }
         // A record that damage has made unreadable shows in the checksum.
         let records = set_bits(self.present).map(|slot| self.share(slot).unwrap_or_default());
-        Cow::Owned(ChunkBody::Unpacked(Arc::new(records.collect()), PrefixChecksum::default()))
+        ExactBody::Unpacked(records.collect(), PrefixChecksum::default())
     }
 
     pub(super) fn compute_crc(&self) -> u32 {
-        match &*self.exact_body() {
-            ChunkBody::Packed(bytes) => crc32fast::hash(bytes),
-            ChunkBody::Unpacked(records, checksum) => {
+        match self.exact_body() {
+            ExactBody::Packed(bytes) => crc32fast::hash(bytes),
+            ExactBody::Unpacked(records, checksum) => {
                 let mut front = Vec::new();
-                append_front(self.base, self.present, records, &mut front);
-                checksum.of_chunk(&front, records)
+                append_front(self.base, self.present, &records, &mut front);
+                checksum.of_chunk(&front, &records)
             }
-            ChunkBody::Borrowing(_) => unreachable!("an exact body borrows nothing"),
         }
     }
 
@@ -236,19 +269,21 @@ impl ChunkRecords {
     }
 
     fn expected_crc(&self) -> Option<u32> {
-        self.crc.filter(|_| !mutant!(CopiesUnverified))
+        self.crc.map(u32::from_ne_bytes).filter(|_| !mutant!(CopiesUnverified))
     }
 
     /// The record at a slot, including its header. Only the header if the rest is [borrowed](super::borrowed).
     pub(super) fn get(&self, slot: u32) -> Option<&[u8]> {
         let at = self.nth(slot)?;
         match &self.body {
-            ChunkBody::Unpacked(records, _) => records.get(at).map(AsRef::as_ref),
             ChunkBody::Packed(bytes) => {
                 let (from, to) = bounds(bytes, self.in_body, at)?;
                 bytes.get(from..to)
             }
-            ChunkBody::Borrowing(body) => Some(body.own(slot)),
+            ChunkBody::Loose(body) => match &**body {
+                LooseBody::Unpacked(records, _) => records.get(at).map(AsRef::as_ref),
+                LooseBody::Borrowing(body) => Some(body.own(slot)),
+            },
         }
     }
 
@@ -262,14 +297,16 @@ impl ChunkRecords {
     pub(super) fn share(&self, slot: u32) -> Option<Bytes> {
         let at = self.nth(slot)?;
         match &self.body {
-            ChunkBody::Unpacked(records, _) => records.get(at).cloned(),
             ChunkBody::Packed(bytes) => {
                 let (from, to) = bounds(bytes, self.in_body, at)?;
-                (from <= to && to <= bytes.len()).then(|| bytes.slice(from..to))
+                (from <= to && to <= bytes.len()).then(|| bytes.share(from..to))
             }
-            ChunkBody::Borrowing(body) => {
-                Some([body.own(slot), body.borrowed(slot)].concat().into())
-            }
+            ChunkBody::Loose(body) => match &**body {
+                LooseBody::Unpacked(records, _) => records.get(at).cloned(),
+                LooseBody::Borrowing(body) => {
+                    Some([body.own(slot), body.borrowed(slot)].concat().into())
+                }
+            },
         }
     }
 
@@ -329,19 +366,20 @@ impl ChunkRecords {
     /// the old memory, which is therefore not released.
     pub(super) fn share_live(&self, live: u64) -> ChunkRecords {
         let taken = u64::from(mutant!(DefragmentationTakesLiving)) << live.trailing_zeros();
-        if !matches!(self.body, ChunkBody::Unpacked(..)) {
+        if !matches!(self.loose(), Some(LooseBody::Unpacked(..))) {
             return self.thinned(live & !taken);
         }
         let (present, kept) = self.select_live(live & !taken);
-        let body = ChunkBody::Unpacked(Arc::new(kept), PrefixChecksum::default());
+        let body = ChunkBody::unpacked(kept, PrefixChecksum::default());
         ChunkRecords::new(self.base, present, body)
     }
 
     /// Hides the dead records of a packed body. That takes no memory, however many chunks a compaction or a
     /// defragmentation rewrites before the next checkpoint.
     fn thinned(&self, live: u64) -> ChunkRecords {
-        let chunk = ChunkRecords { present: self.present & live, ..self.clone() };
-        ChunkRecords { crc: Some(chunk.compute_crc()), ..chunk }
+        let mut chunk = ChunkRecords { present: self.present & live, ..self.clone() };
+        chunk.set_crc(chunk.compute_crc());
+        chunk
     }
 
     fn select_live(&self, live: u64) -> (u64, Vec<Bytes>) {
@@ -350,35 +388,35 @@ impl ChunkRecords {
     }
 
     /// The chunk encoded as in a file.
-    pub(super) fn to_bytes(&self) -> Bytes {
-        match &*self.exact_body() {
-            ChunkBody::Packed(bytes) => bytes.clone(),
-            ChunkBody::Unpacked(records, _) => packed(self.base, self.present, records),
-            ChunkBody::Borrowing(_) => unreachable!("an exact body borrows nothing"),
+    pub(super) fn encoded(&self) -> ChunkBytes {
+        match self.exact_body() {
+            ExactBody::Packed(bytes) => bytes.clone(),
+            ExactBody::Unpacked(records, _) => packed(self.base, self.present, &records),
         }
     }
 
     /// The same bytes as the chunk with this number; large records are shared.
     pub(super) fn scattered(&self, number: u64) -> ScatteredChunk {
         let (version, crc) = (self.present, self.expected_crc());
-        match &*self.exact_body() {
-            ChunkBody::Unpacked(records, checksum) if self.weight() > PACKED_MAX => {
+        match self.exact_body() {
+            ExactBody::Unpacked(records, checksum) if self.weight() > PACKED_MAX => {
                 let mut front = Vec::new();
-                append_front(self.base, self.present, records, &mut front);
-                let (front, records, checksum) = (front.into(), records.to_vec(), *checksum);
+                append_front(self.base, self.present, &records, &mut front);
+                let (front, records) = (front.into(), records.into_owned());
                 ScatteredChunk { number, version, front, records, checksum, crc }
             }
-            _ => ScatteredChunk { crc, ..Chunk { number, version, bytes: self.to_bytes() }.into() },
+            _ => ScatteredChunk { crc, ..Chunk { number, version, bytes: self.encoded() }.into() },
         }
     }
 
     /// Decodes a chunk and checks every record; `None` if the bytes are invalid.
     pub(super) fn from_bytes(bytes: Bytes) -> Option<ChunkRecords> {
-        ChunkRecords::from_front(bytes).filter(ChunkRecords::has_valid_records)
+        u32::try_from(bytes.len()).ok()?;
+        ChunkRecords::from_front(bytes.into()).filter(ChunkRecords::has_valid_records)
     }
 
     /// The same, but it reads only where the records are. None of them may be decoded until they are checked.
-    pub(super) fn from_front(bytes: Bytes) -> Option<ChunkRecords> {
+    pub(super) fn from_front(bytes: ChunkBytes) -> Option<ChunkRecords> {
         let base = i64::from_le_bytes(bytes.get(..8)?.try_into().ok()?);
         let present = u64::from_le_bytes(bytes.get(8..16)?.try_into().ok()?);
         let body = ChunkBody::Packed(bytes);
@@ -409,18 +447,6 @@ pub(super) fn front_of(bytes: &[u8]) -> &[u8] {
     &bytes[..bytes.len().min(HEADER + 4 * CHUNK_POSITIONS as usize)]
 }
 
-/// The positions of the set bits.
-pub(super) fn set_bits(mut bits: u64) -> impl Iterator<Item = u32> {
-    core::iter::from_fn(move || {
-        if bits == 0 {
-            return None;
-        }
-        let slot = bits.trailing_zeros();
-        bits &= bits - 1;
-        Some(slot)
-    })
-}
-
 /// Packs the records into one buffer, unless they are too large.
 pub(super) fn pack(
     base: i64,
@@ -430,15 +456,15 @@ pub(super) fn pack(
 ) -> ChunkBody {
     let weight: usize = records.iter().map(Bytes::len).sum();
     if weight > PACKED_MAX {
-        return ChunkBody::Unpacked(Arc::new(records), checksum);
+        return ChunkBody::unpacked(records, checksum);
     }
     ChunkBody::Packed(packed(base, present, &records))
 }
 
-fn packed(base: i64, present: u64, records: &[Bytes]) -> Bytes {
+fn packed(base: i64, present: u64, records: &[Bytes]) -> ChunkBytes {
     let mut out = Vec::new();
     append_packed(base, present, records, &mut out);
-    Bytes::from(out)
+    out.into()
 }
 
 /// Appends a chunk as it is in a file.
@@ -544,7 +570,11 @@ impl ChunkBuilder {
             let end = u32::try_from(end - FULL_FRONT).expect("a record is far below 4 GiB");
             *to = end.to_le_bytes();
         }
-        ChunkRecords::new(base, present, ChunkBody::Packed(Bytes::from(bytes).slice(start..)))
+        ChunkRecords::new(
+            base,
+            present,
+            ChunkBody::Packed(Bytes::from(bytes).slice(start..).into()),
+        )
     }
 }
 
@@ -572,13 +602,13 @@ mod tests {
     fn large_records_are_shared_and_small_ones_copied_together() {
         for (size, shared) in [(PACKED_MAX / 3, 0), (PACKED_MAX / 3 + 1, 3)] {
             let records: Vec<Bytes> = (0..3).map(|fill| vec![fill; size].into()).collect();
-            let body = ChunkBody::Unpacked(Arc::new(records.clone()), PrefixChecksum::default());
+            let body = ChunkBody::unpacked(records.clone(), PrefixChecksum::default());
             let chunk = ChunkRecords::new(7, 0b1101, body);
             let scattered = chunk.scattered(9);
             let addresses = |all: &[Bytes]| all.iter().map(|one| one.as_ptr()).collect::<Vec<_>>();
             assert_eq!(addresses(&scattered.records), addresses(&records[..shared]));
             let whole = [scattered.front.to_vec(), scattered.records.concat()].concat();
-            assert!(chunk.to_bytes() == whole, "records of {size} bytes");
+            assert!(*chunk.encoded() == whole, "records of {size} bytes");
         }
     }
 
@@ -600,7 +630,7 @@ mod tests {
                 records.push(Bytes::from(raw));
             }
             let chunk = builder.seal();
-            assert_eq!(chunk.to_bytes(), packed(chunk.base, u64::MAX >> (64 - len), &records));
+            assert_eq!(chunk.encoded(), packed(chunk.base, u64::MAX >> (64 - len), &records));
         }
     }
 }

@@ -5,14 +5,15 @@
 //! through the chunks. Those with such changes are verified and read, because their links decide what is removed.
 //! Older ones have a [digest](super::digest), and are read only around the versions that they lose.
 
-use super::chunk::{CHUNK_POSITIONS, set_bits};
+use super::chunk::CHUNK_POSITIONS;
 use super::digest::{ChunkDigest, PartialHash, VersionHasher};
 use super::hash::{BYTES_PER_VISIT, Hash};
 use super::history::History;
+use super::positions::Positions;
 use super::read_ahead::ReadAhead;
-use super::sparse::Positions;
 use super::state::State;
 use super::verify::DamagedChunk;
+use crate::basics::set_bits;
 use alloc::vec::Vec;
 
 /// Computes that hash in bounded steps. All earlier compactions have finished, so no version dies meanwhile.

@@ -3,10 +3,11 @@
 //! A CRC cannot forget bytes in its middle. So a digest consists of *spans* of adjacent versions, and dropping a
 //! version reads only its span. Digests are in memory only: a start reads every chunk anyway.
 
-use super::chunk::{ChunkRecords, RecordLink, set_bits};
+use super::chunk::{ChunkRecords, RecordLink};
 use super::crc32c::{Crc32c, combine};
 use crate::basics::code::{Code, Reader, Writer};
 use crate::basics::limits::PAGE;
+use crate::basics::set_bits;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -3,7 +3,7 @@
 //! It reads and verifies every version, and trusts no digest: operators ask for it to find corruption.
 
 use super::digest::VersionHasher;
-use super::sparse::Positions;
+use super::positions::Positions;
 use super::verify::VerifyingCursor;
 use super::view::KvView;
 

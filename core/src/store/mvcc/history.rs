@@ -18,16 +18,16 @@ use super::borrowed::BorrowingBody;
 use super::checksum::PrefixChecksum;
 use super::chunk::{
     CHUNK_POSITIONS, Chunk, ChunkBuilder, ChunkRecords, RecordLink, ScatteredChunk, append_packed,
-    front_of, pack, set_bits, step_back,
+    front_of, pack, step_back,
 };
+use super::chunk_bytes::ChunkBytes;
 use super::digest::ChunkDigest;
 use super::read_ahead::ReadAhead;
 use super::record;
-use super::sparse::SparseMap;
 use super::verify::{DamageFlag, DamagedChunk};
-use crate::basics::Revision;
 use crate::basics::limits::{CHANGES_MAX, STEP_KEYS};
 use crate::basics::steps::VisitMeter;
+use crate::basics::{Revision, SparseMap, set_bits};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
@@ -570,7 +570,7 @@ impl History {
     /// Completes the chunks of a restored history, whose frames were just verified.
     pub(super) fn set_checksums(&mut self, checksums: &[ChunkChecksums]) {
         for ChunkChecksums { number, crc, digest } in checksums {
-            self.chunks.get_mut(*number).expect("it was just read").crc = Some(*crc);
+            self.chunks.get_mut(*number).expect("it was just read").set_crc(*crc);
             if let Some(digest) = digest {
                 self.set_digest(*number, digest.clone());
             }
@@ -603,7 +603,7 @@ impl History {
         self.chunks.iter_from(first).map(|(number, records)| Chunk {
             number,
             version: records.present,
-            bytes: records.to_bytes(),
+            bytes: records.encoded(),
         })
     }
 
@@ -683,7 +683,7 @@ impl History {
     /// tail. All records count as live. None may be read before [`History::check_back`] has passed.
     pub(super) fn restore(
         revisions: u64,
-        chunks: &[(u64, Bytes)],
+        chunks: &[(u64, ChunkBytes)],
         tail: Bytes,
         read_ahead: Option<ReadAhead>,
     ) -> Result<History, &'static str> {

@@ -58,19 +58,6 @@ impl Import {
         Import { unindexed: Some(unindexed), ..Import::new() }
     }
 
-    /// Starts an import that builds its index at the end. It needs no look at the records for that.
-    #[must_use]
-    pub fn prepared_for<'a>(_: impl Iterator<Item = (Revision, bool, &'a [u8])>) -> Import {
-        Import::indexed_at_end()
-    }
-
-    /// The same.
-    #[deprecated(note = "use `prepared_for`")]
-    #[must_use]
-    pub fn prepared<'a>(_: impl Iterator<Item = (bool, &'a [u8])>) -> Import {
-        Import::indexed_at_end()
-    }
-
     /// Adds the next record, in revision order.
     ///
     /// # Errors
@@ -295,8 +282,7 @@ mod tests {
                 import.finish(1, compacted).view()
             };
             let one = import(Import::new());
-            let known = records.iter().map(|it| (it.revision, it.tombstone, &*it.record));
-            let other = import(Import::prepared_for(known));
+            let other = import(Import::indexed_at_end());
             assert!(one.chunks().eq(other.chunks()), "links and records are the same");
             assert_eq!((one.tail(), one.dead()), (other.tail(), other.dead()));
             assert_eq!(one.usage(), other.usage());
@@ -348,7 +334,7 @@ mod tests {
                 }
             }
             let known = records.iter().map(|(at, bytes)| (*at, false, bytes.as_slice()));
-            for mut import in [Import::new(), Import::prepared_for(known.clone())] {
+            for mut import in [Import::new(), Import::indexed_at_end()] {
                 for (at, tombstone, bytes) in known.clone() {
                     import.push(at, tombstone, bytes).expect("they are in order");
                 }

@@ -72,6 +72,7 @@ impl State {
     }
 }
 
+#[doc(hidden)]
 impl KvView {
     /// Whether [`range`](KvView::range) takes no longer than a step.
     #[must_use]

@@ -28,15 +28,14 @@ pub type TxnOutline = (Result<Outline<TxnReply>, Refusal>, Operations);
 
 /// Stands for a view without keeping its memory. A read that has begun in that view, and was not refused, has the
 /// same result as of this mark in any later view of [its generation](KvView::is_in_generation_of).
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct ViewMark {
     revision: i64,
     large_write_from: i64,
 }
 
+#[doc(hidden)]
 impl KvView {
-    #[doc(hidden)]
     #[must_use]
     pub fn mark(&self) -> ViewMark {
         ViewMark { revision: self.revision(), large_write_from: self.state().large_write_from }
@@ -55,7 +54,6 @@ impl KvView {
         self.outline_range_as_of(self.mark(), range)
     }
 
-    #[doc(hidden)]
     #[must_use]
     pub fn outline_range_as_of(
         &self,
@@ -89,7 +87,6 @@ impl KvView {
         self.outline_txn_as_of(self.mark(), txn)
     }
 
-    #[doc(hidden)]
     #[must_use]
     pub fn outline_txn_as_of(&self, mark: ViewMark, txn: Arc<Txn>) -> Steps<TxnOutline> {
         let view = self.clone();
@@ -112,20 +109,9 @@ impl KvView {
         (outline.map(|reply| Outline { reply, lists: reader.lists }), operations.take())
     }
 
-    /// The response to a deletion or a transaction that a node has answered with this view: see
-    /// [`Node::reply_with_views`](crate::Node::reply_with_views).
+    /// Reads a [`Reply::Large`] in steps. `mark` is that of its view.
     #[must_use]
-    pub fn outline_written(&self, command: Arc<Command>) -> Steps<Outline<Reply>> {
-        self.outline_written_as_of(self.mark(), command)
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn outline_written_as_of(
-        &self,
-        mark: ViewMark,
-        command: Arc<Command>,
-    ) -> Steps<Outline<Reply>> {
+    pub fn outline_written(&self, mark: ViewMark, command: Arc<Command>) -> Steps<Outline<Reply>> {
         let view = self.clone();
         Steps::of(|mut pace| async move {
             let mut reader = ResponseReader::new(&view, mark.large_write_from, &mut pace);

@@ -7,7 +7,6 @@ use super::store::Store;
 use super::{Chunk, Hash};
 use crate::basics::code::{Code, Deferred, Reader, Writer};
 use alloc::vec::Vec;
-use bytes::Bytes;
 
 code!(struct Hash { hash, revision, compacted });
 
@@ -67,6 +66,6 @@ impl Code for Chunk {
     }
 
     fn decode(from: &mut Reader) -> Option<Chunk> {
-        Some(Chunk { number: from.u64()?, version: from.fixed()?, bytes: Bytes::new() })
+        Some(Chunk { number: from.u64()?, version: from.fixed()?, bytes: Default::default() })
     }
 }

@@ -1,5 +1,6 @@
 //! Restores a store from a checkpoint or a recording.
 
+use super::chunk_bytes::ChunkBytes;
 use super::compact::{CompactionQueue, UnfinishedCompaction, trim};
 use super::history::History;
 use super::leased::LeasedKeys;
@@ -15,7 +16,7 @@ use bytes::Bytes;
 #[derive(Debug, Default)]
 pub struct RestoredStore {
     /// The sealed chunks in ascending order, without those that have no live records.
-    pub chunks: Vec<(u64, Bytes)>,
+    pub chunks: Vec<(u64, ChunkBytes)>,
     /// The tail of the history.
     pub tail: Bytes,
     /// The dead records in the chunks and the tail.

@@ -4,10 +4,10 @@
 use super::history::{ChunkChecksums, History, VersionRef};
 use super::leaf::Slot;
 use super::leased::LeasedKeys;
+use super::positions::Positions;
 use super::read_ahead::ReadAhead;
 use super::record;
 use super::runs::KeySorter;
-use super::sparse::Positions;
 use super::tree::Tree;
 use crate::basics::{LeaseId, Revision};
 use alloc::vec::Vec;

@@ -70,6 +70,7 @@ impl Store {
     }
 }
 
+#[doc(hidden)]
 impl KvView {
     /// Whether the store, or any view of it, has met a damaged chunk so far. Nothing is read.
     #[must_use]

@@ -63,6 +63,7 @@ impl KvView {
 
     /// Whether both are views of one store between the same two compactions. The later one then has all
     /// versions of the earlier one, at the same positions.
+    #[doc(hidden)]
     #[must_use]
     pub fn is_in_generation_of(&self, other: &KvView) -> bool {
         Arc::ptr_eq(&self.0.history.origin, &other.0.history.origin)
@@ -70,12 +71,14 @@ impl KvView {
     }
 
     /// The oldest compaction that has not removed all dead versions yet.
+    #[doc(hidden)]
     #[must_use]
     pub fn unfinished_compaction(&self) -> Option<UnfinishedCompaction> {
         self.0.unfinished
     }
 
     /// The hashes that the latest compactions have left, oldest first.
+    #[doc(hidden)]
     #[must_use]
     pub fn compaction_hashes(&self) -> &[Hash] {
         &self.0.hashes
@@ -88,6 +91,7 @@ impl KvView {
     }
 
     /// The size of the database, which the quota limits: that of the store and of its node's leases.
+    #[doc(hidden)]
     #[must_use]
     pub fn database_usage(&self) -> Usage {
         self.0.database_usage()
@@ -100,6 +104,7 @@ impl KvView {
 
     /// Up to `limit` keys of a range after `after`, in key order. Sort options, filters and limit
     /// of the range are ignored.
+    #[doc(hidden)]
     pub fn page(&self, range: &Range, after: Option<&[u8]>, limit: usize) -> Result<Page, Refusal> {
         self.0.page(range, after, limit)
     }
@@ -125,6 +130,7 @@ impl KvView {
     }
 
     /// Executes a read-only transaction, and counts its operations.
+    #[doc(hidden)]
     pub fn count_txn(&self, txn: &Txn) -> (Result<TxnReply, Refusal>, Operations) {
         let (outline, operations) =
             at_once(async |pace| self.read_txn(self.mark(), txn, pace).await);
@@ -133,6 +139,7 @@ impl KvView {
 
     /// The changes from a main revision on. Versions before the compacted revision may be missing,
     /// so earlier revisions are refused.
+    #[doc(hidden)]
     pub fn history(&self, from: i64) -> Result<Events, Refusal> {
         if from < self.0.compacted {
             return Err(Refusal::Compacted);
@@ -141,6 +148,7 @@ impl KvView {
     }
 
     /// etcd's HashKV at a revision; zero or less means the current one.
+    #[doc(hidden)]
     pub fn hash(&self, revision: i64) -> Result<Hash, Refusal> {
         match self.hasher(revision)? {
             Ok(hash) => Ok(hash),
@@ -153,6 +161,7 @@ impl KvView {
 
     /// etcd's HashKV at a revision: the stored hash if a compaction computed it, otherwise a
     /// [`Hasher`] to run in steps.
+    #[doc(hidden)]
     pub fn hasher(&self, revision: i64) -> Result<Result<Hash, Hasher>, Refusal> {
         let state = &self.0;
         // Zero means the newest revision, even after a compaction at zero.
@@ -171,12 +180,14 @@ impl KvView {
     }
 
     /// All records that etcd's database would hold, in the order of its keys.
+    #[doc(hidden)]
     #[must_use]
     pub fn records(&self) -> Records {
         Records { view: self.clone(), position: 0 }
     }
 
     /// The keys that are attached to leases, with their leases.
+    #[doc(hidden)]
     pub fn leased(&self) -> impl Iterator<Item = (LeaseId, Bytes)> {
         let state = &self.0;
         state.live_versions(&Keys::All).filter_map(|found| {
@@ -187,11 +198,13 @@ impl KvView {
     }
 
     /// The sealed chunks of the history, ascending, except those without live records.
+    #[doc(hidden)]
     pub fn chunks(&self) -> impl Iterator<Item = Chunk> {
         self.chunks_from(0)
     }
 
     /// The sealed chunks from this number on, except those without live records.
+    #[doc(hidden)]
     pub fn chunks_from(&self, number: u64) -> impl Iterator<Item = Chunk> {
         self.0.history.chunks_from(number)
     }
@@ -212,6 +225,7 @@ impl KvView {
     }
 
     /// The number of the first chunk that is not sealed yet.
+    #[doc(hidden)]
     #[must_use]
     pub fn chunks_end(&self) -> u64 {
         self.0.history.sealed()
@@ -220,6 +234,7 @@ impl KvView {
     /// The dead records in the chunks and the tail. They must be stored because a chunk is
     /// rewritten only when half of it is dead, and a tombstone may be removed before the versions
     /// that it deleted: without this list, those would reappear after a restart.
+    #[doc(hidden)]
     #[must_use]
     pub fn dead(&self) -> Bytes {
         self.0.history.dead()
@@ -237,6 +252,7 @@ impl KvView {
     }
 
     /// The tail of the history, which is still appended to.
+    #[doc(hidden)]
     #[must_use]
     pub fn tail(&self) -> Bytes {
         self.0.history.tail()

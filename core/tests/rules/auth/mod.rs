@@ -77,8 +77,8 @@ fn run(state: &mut State, words: &[&str]) -> Vec<String> {
             Vec::new()
         }
         ["reopen"] => {
-            let bytes = encode_auth(&state.auth);
-            state.auth = Arc::new(decode_auth(&bytes).expect("what was written is read"));
+            let bytes = encode_auth(&state.auth, None);
+            state.auth = Arc::new(decode_auth(&bytes).expect("what was written is read").0);
             Vec::new()
         }
         [who, what @ ("put" | "del" | "get" | "txn" | "revoke" | "ask"), ref rest @ ..] => {

@@ -231,7 +231,7 @@ fn compare_hash(view: &KvView, at: i64) {
 fn adopt(store: &mut Store) {
     let chunks: Vec<Chunk> = store.view().chunks().collect();
     for chunk in chunks {
-        let copy = Chunk { bytes: Bytes::copy_from_slice(&chunk.bytes), ..chunk };
+        let copy = Chunk { bytes: chunk.bytes.to_vec().into(), ..chunk };
         assert!(store.adopt(&copy), "it has not changed since");
     }
 }

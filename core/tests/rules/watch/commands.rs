@@ -122,7 +122,10 @@ pub(crate) fn run(state: &mut State, words: &[&str]) -> Vec<String> {
         ["close", id] => state.step(HubInput::Close { stream: stream(id) }),
         ["create", id, keys, ref options @ ..] => {
             let permit = WatchPermit::anonymous(state.hub.view());
-            state.hub.create_permitted(state.now, stream(id), watch(keys, options), permit);
+            state.hub.step(
+                state.now,
+                HubInput::Create { stream: stream(id), watch: watch(keys, options), permit },
+            );
             state.settle()
         }
         ["cancel", on, id] => state.step(HubInput::Cancel { stream: stream(on), id: number(id) }),

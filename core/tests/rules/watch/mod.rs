@@ -1,6 +1,7 @@
 //! Tests of the watch hub: the scripts in `tests/golden/watch`, and its properties.
 
 mod commands;
+mod large;
 mod property;
 mod store;
 

@@ -124,10 +124,8 @@ impl World {
         let store = Store::new();
         let small = HubConfig { fragment_bytes: 200, answer_bytes: 150, ..HubConfig::default() };
         let config = HubConfig { scan_max: 1 + seed as usize % 3, catch_up_max: 2, seed, ..small };
-        let mut hub = Hub::new(config, store.view());
-        if seed.is_multiple_of(2) {
-            hub = hub.with_step_limit(seed as usize / 6 % 8);
-        }
+        let step_max = if seed.is_multiple_of(2) { seed as usize / 6 % 8 } else { config.step_max };
+        let hub = Hub::new(HubConfig { step_max, ..config }, store.view());
         let mut world = World {
             now: Instant(0),
             store,
@@ -209,7 +207,7 @@ impl World {
                 client.asked.push((watch.clone(), self.hub.view().kv.revision()));
                 let stream = StreamId(client.id);
                 let permit = WatchPermit::anonymous(self.hub.view());
-                self.hub.create_permitted(self.now, stream, watch, permit);
+                self.hub.step(self.now, HubInput::Create { stream, watch, permit });
                 self.drain_hub();
                 assert!(self.clients.iter().all(|client| client.asked.is_empty()), "unanswered");
             }

@@ -11,14 +11,14 @@ use super::settings::Settings;
 use super::tls::PortsTls;
 use super::{archive, authentication, autopilot, protection, runtime, shadow};
 use keel_core::NodeId;
-use keel_core::limits::{LEADER_PRIORITY_DEFAULT, LEADER_PRIORITY_MAX};
+use keel_core::limits::{LEADER_PRIORITY_DEFAULT, LEADER_PRIORITY_MAX, QUOTA_DEFAULT};
 use keel_core::members::Cluster;
 use keel_core::storage::planner::FileOptions;
 use keel_host::settings::SettingError;
 use keel_server::api::{Access, CLUSTER_VERSION};
 use keel_server::config::{
-    Config, CorruptionChecks, InitialMembership, Limits, QUOTA_DEFAULT, RecorderConfig,
-    RollbackSetting, check_intervals,
+    Config, CorruptionChecks, InitialMembership, Limits, RecorderConfig, RollbackSetting,
+    check_intervals,
 };
 use keel_server::telemetry::spans::{RATE_MAX, Tracing};
 use keel_server::telemetry::timing::SlowThresholds;
@@ -387,7 +387,11 @@ mod tests {
     fn simulated_members_have_the_defaults_of_the_flags() {
         let node = read("--name=a").node;
         let (name, urls) = (node.name.clone(), node.client_urls.clone());
-        let usual = keel_server::config::default_node(node.id, node.cluster_id, name, urls);
+        let usual = keel_core::Config {
+            name,
+            client_urls: urls,
+            ..keel_core::Config::new(node.id, node.cluster_id)
+        };
         assert_eq!(format!("{usual:?}"), format!("{node:?}"));
     }
 

@@ -280,7 +280,7 @@ impl ServiceContext {
     ) -> Result<KeyChanges, Status> {
         let permit = self.admit_watch(by, &keys).await.map_err(to_unknown_error)?;
         let stream = self.hub.open_for(Some(&by.account));
-        stream.create_permitted(Watch { keys: Some(keys), start, ..Watch::default() }, permit);
+        stream.create(Watch { keys: Some(keys), start, ..Watch::default() }, permit);
         Ok(KeyChanges { stream, events: None, memory: by.account.charge(0), revision: 0 })
     }
 }

@@ -10,7 +10,7 @@ use crate::admission::Account;
 use crate::rpcs::{self, RPCS};
 use keel_core::command::{Command, Kind, Op, Range, SortOrder, SortTarget, Txn, put_cost};
 use keel_core::store::mvcc::KvView;
-use keel_core::{LeaseId, Order, Proposal, Refusal, Reply, Ticket, View};
+use keel_core::{LeaseId, Order, Refusal, Reply, Ticket, View};
 use keel_host::Time;
 use keel_wire::messages::convert::{propose, propose_again, request, response};
 use keel_wire::messages::refusal::{self, BadRequest};
@@ -348,16 +348,17 @@ impl ServiceContext {
             proposal = propose_again(&proposal, Ticket(self.handle.next_id()), identity)
                 .map_err(|_| refusal::status(why))?;
         };
-        let Proposal { bytes: entry, command, .. } = proposal;
         // As in etcd, an error of the state machine is a result like any other.
         let answered = !reply.as_ref().is_err_and(|refusal| is_lost(*refusal));
-        self.record_change(kind, &entry, self.info.timing.since(begun), answered);
+        self.record_change(kind, &proposal.bytes, self.info.timing.since(begun), answered);
         match &reply {
             Err(refusal) if is_lost(*refusal) => self.metrics.proposal_failed(),
             _ => span.event("Receive raft result"),
         }
         let answer = match reply {
-            Ok(Reply::Point(view)) => Ok(Box::pin(read_written(account, view.kv, command)).await?),
+            Ok(Reply::Large { view, command }) => {
+                Ok(Box::pin(read_written(account, view.kv, command)).await?)
+            }
             reply => reply.map(Outlined::whole),
         };
         record.answered(answer.as_ref().ok().map(|answer| &answer.message));
@@ -404,8 +405,7 @@ async fn read_written(
 ) -> Result<Outlined<Reply>, Status> {
     // A refusal would tell the client that nothing was written.
     let why = "the transaction was executed, but its response is too large for the memory limit";
-    let read =
-        account.read(view, |kv, mark| kv.outline_written_as_of(mark, Arc::clone(&command))).await;
+    let read = account.read(view, |kv, mark| kv.outline_written(mark, Arc::clone(&command))).await;
     Ok(Outlined::of(read.map_err(|_| Status::resource_exhausted(why))?, |reply| reply))
 }
 

@@ -171,7 +171,7 @@ impl WatchStream {
             start: create.start_revision,
             wants_progress: create.progress_notify,
         }));
-        self.stream.create_permitted(watch(create), permit);
+        self.stream.create(watch(create), permit);
     }
 
     fn watch_count(&self) -> usize {

@@ -13,7 +13,6 @@ use crate::admission::Account;
 use crate::node::handle::Handle;
 use crate::telemetry::metrics::{HubCounts, Metrics, events};
 use keel_core::basics::steps::{Pace, at_once};
-use keel_core::limits::WATCH_STEP_MAX;
 use keel_core::watch::{
     Counts, Coverage, Delivery, Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit,
     WatchResponse,
@@ -63,8 +62,6 @@ pub enum HubCall {
     Missed(HubRoute),
     /// A client has opened a stream; its responses go into the mailbox.
     Open(StreamId, MailboxSender),
-    /// A client creates a watch.
-    Create(StreamId, Watch, WatchPermit),
     /// Another request of a client.
     Input(HubInput),
 }
@@ -174,9 +171,9 @@ pub struct HubStream {
 
 impl HubStream {
     /// Creates a watch that ends with its user's permission.
-    pub fn create_permitted(&self, watch: Watch, permit: WatchPermit) {
+    pub fn create(&self, watch: Watch, permit: WatchPermit) {
         self.cover(&watch);
-        self.hub.call(HubCall::Create(self.id, watch, permit));
+        self.send_input(HubInput::Create { stream: self.id, watch, permit });
     }
 
     /// Makes sure that the hub is at the newest state, and gets the later events of a watch.
@@ -365,19 +362,12 @@ impl HubRunner {
                     answers.count_events(counts.queue());
                 }
                 self.streams.insert(stream, answers);
-                let begin =
-                    || Hub::new(self.config, self.handle.latest()).with_step_limit(WATCH_STEP_MAX);
+                let begin = || Hub::new(self.config, self.handle.latest());
                 self.hub
                     .get_or_insert_with(begin)
                     .step_at(pace, now, HubInput::Open { stream })
                     .await;
                 HubInput::Credit { stream, bytes: WINDOW }
-            }
-            HubCall::Create(stream, watch, permit) => {
-                if let Some(hub) = &mut self.hub {
-                    hub.create_permitted_at(pace, now, stream, watch, permit).await;
-                }
-                return;
             }
             HubCall::Input(input) => {
                 match (&input, &mut self.hub) {
@@ -505,20 +495,6 @@ async fn deliver(
                 send(hub, Outgoing::Stored(stored));
             }
             whole => send(hub, whole),
-        }
-    }
-}
-
-#[expect(deprecated, reason = "it is the way of released versions")]
-mod compat {
-    use super::{HubInput, HubStream, Watch};
-
-    impl HubStream {
-        /// Creates a watch that users and roles do not affect.
-        #[deprecated(note = "use `create_permitted`")]
-        pub fn create(&self, watch: Watch) {
-            self.cover(&watch);
-            self.send_input(HubInput::Create { stream: self.id, watch });
         }
     }
 }

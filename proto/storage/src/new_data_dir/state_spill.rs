@@ -78,12 +78,8 @@ impl Spill for StateSpill<'_> {
 fn map_chunks(file: &std::fs::File, placed: &[Placed]) -> io::Result<Vec<Chunk>> {
     let (Some(first), Some(last)) = (placed.first(), placed.last()) else { return Ok(Vec::new()) };
     let mapped = map_part(file, first.at..last.at + last.len)?;
-    let chunks = placed.iter().map(|&Placed { number, version, at, len, .. }| {
-        let part = usize::try_from(at - first.at).ok().zip(usize::try_from(len).ok());
-        let (from, len) = part.expect("the part was mapped");
-        Chunk { number, version, bytes: mapped.slice(from..from + len) }
-    });
-    Ok(chunks.collect())
+    let within = |at: u64| usize::try_from(at - first.at).expect("the part was mapped");
+    Placed::read_all(placed, |_, run| Ok(mapped.slice(within(run.start)..within(run.end))))
 }
 
 /// The system's error, with the name of the file.

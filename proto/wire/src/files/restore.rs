@@ -124,6 +124,7 @@ pub fn cluster(id: u64, backend: &Backend<'_>) -> Result<Cluster, FileError> {
         removed: backend.removed()?.into_iter().collect(),
         version: backend.cluster_version()?,
         downgrade: downgrade.map(|job| if job.enabled { job.target } else { String::new() }),
+        desired: None,
     })
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use keel_core::node::EntryReplay;
-use keel_core::store::mvcc::Chunk;
+use keel_core::store::mvcc::{Chunk, ChunkRun};
 use std::io;
 
 /// The size of the chunks of a replay that are spilled together.
@@ -49,9 +49,10 @@ pub trait Spill {
     ///
     /// The system's error.
     fn share_chunks(&mut self, mut chunks: Vec<Chunk>) -> io::Result<Vec<Chunk>> {
-        let mut stored = self.share()?;
+        let (stored, mut at) = (ChunkRun::new(self.share()?), 0);
         for chunk in &mut chunks {
-            chunk.bytes = stored.split_to(chunk.bytes.len());
+            chunk.bytes = stored.chunk(at..at + chunk.bytes.len());
+            at += chunk.bytes.len();
         }
         Ok(chunks)
     }

@@ -32,4 +32,4 @@ pub const API_VERSION: &str = "3.7";
 /// Metadata of the calls of `etcdctl top` and the console, whose reads a member leaves out of what they show.
 pub const OBSERVER_HEADER: &str = "keel-observer";
 /// The highest cluster version that its members support.
-pub const CLUSTER_VERSION: &str = "3.7.0";
+pub const CLUSTER_VERSION: &str = keel_core::limits::CLUSTER_VERSION;

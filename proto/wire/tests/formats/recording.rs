@@ -222,7 +222,7 @@ fn input() -> impl Strategy<Value = Input> {
     let chunk = any::<(u64, u64)>().prop_map(|(number, version)| Chunk {
         number,
         version,
-        bytes: Bytes::new(),
+        bytes: Default::default(),
     });
     let chunks = prop::collection::vec(chunk, 0..4);
     prop_oneof![

@@ -17,8 +17,9 @@ use keel_core::storage::disk::{Damage, DiskOp, File, Lane};
 use keel_core::storage::disk_budget::FreeSpace;
 use keel_core::storage::planner::{FileOptions, Placed, Recovered, Recovery, RollbackClaim};
 use keel_core::storage::wal::held;
-use keel_core::store::mvcc::Chunk;
 use keel_core::{Input, Instant, NodeId, Planner, SpillBatch};
+use std::convert::Infallible;
+use std::ops::Range;
 use std::time::Duration;
 
 /// How long after a commit an idle log has to be sealed.
@@ -327,12 +328,10 @@ fn ended(at: usize, life: &mut Process, lane: Lane, clock: Instant, members: &mu
     if let Some((mark, placed)) = done.stored {
         members[at].durable.complete_checkpoints(mark);
         let device = &members[at].device;
-        let chunk = |placed: Placed| {
-            let Placed { number, version, .. } = placed;
-            let bytes = device.read(placed.file, placed.at, placed.len);
-            Chunk { number, version, bytes }
+        let read = |file, run: Range<u64>| {
+            Ok::<_, Infallible>(device.read(file, run.start, run.end - run.start))
         };
-        let chunks = placed.into_iter().map(chunk).collect();
+        let Ok(chunks) = Placed::read_all(&placed, read);
         life.node.step(clock, Input::Stored { mark, chunks });
     }
 }

@@ -6,9 +6,7 @@ use crate::language::Knobs;
 use crate::machine::member::WATCH_PROGRESS;
 use keel_core::basics::steps::Pace;
 use keel_core::limits::{STEP_WORK_MAX, WATCH_STEP_MAX};
-use keel_core::watch::{
-    Delivery, Hub, HubConfig, HubInput, Outgoing, StreamId, Watch, WatchPermit,
-};
+use keel_core::watch::{Delivery, Hub, HubConfig, HubInput, Outgoing};
 use keel_core::{Instant, NodeId, View};
 use std::ops::Deref;
 use std::pin::pin;
@@ -42,16 +40,6 @@ impl PacedHub {
         self.run(async |hub, pace| hub.step_at(pace, now, input).await);
     }
 
-    pub(super) fn create_permitted(
-        &mut self,
-        now: Instant,
-        stream: StreamId,
-        watch: Watch,
-        permit: WatchPermit,
-    ) {
-        self.run(async |hub, pace| hub.create_permitted_at(pace, now, stream, watch, permit).await);
-    }
-
     pub(super) fn poll_within(
         &mut self,
         has_room: impl FnOnce(&Delivery) -> bool,
@@ -83,9 +71,15 @@ impl Deref for PacedHub {
 
 fn miniature_hub(id: NodeId, usual: HubConfig, view: View) -> Hub {
     // The second member's steps are so small that transactions are too large for them.
-    let (step_limit, scan_max) = if member_index(id) == 1 { (3, 2) } else { (WATCH_STEP_MAX, 8) };
+    let (step_max, scan_max) = if member_index(id) == 1 { (3, 2) } else { (WATCH_STEP_MAX, 8) };
     // With these, fragments, catch-up and waiting also occur in a small store.
-    let small =
-        HubConfig { fragment_bytes: 64, answer_bytes: 512, scan_max, catch_up_max: 2, ..usual };
-    Hub::new(small, view).with_step_limit(step_limit)
+    let small = HubConfig {
+        fragment_bytes: 64,
+        answer_bytes: 512,
+        scan_max,
+        catch_up_max: 2,
+        step_max,
+        ..usual
+    };
+    Hub::new(small, view)
 }

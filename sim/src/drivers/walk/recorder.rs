@@ -50,12 +50,11 @@ impl RecordedNode {
         let recording = finished.map(|finished| {
             let mut recording = ProcessRecording::default();
             recording.begin(0, |state| {
-                RecordingWriter::birth_with(&config, &boot, seed, now, resources, state)
+                RecordingWriter::birth(&config, &boot, seed, now, resources, state)
             });
             (RecordingWriter::new(now), recording, Rc::clone(finished))
         });
-        let mut node = Node::with_resources(config, boot, seed, now, resources);
-        node.reply_with_views();
+        let node = Node::with_resources(config, boot, seed, now, resources);
         RecordedNode { node, work: TurnWork::default(), recording }
     }
 

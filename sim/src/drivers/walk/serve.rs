@@ -11,7 +11,7 @@ use crate::machine::membership::MembershipChange;
 use crate::run::Violation;
 use crate::run::history::{Call, Outcome};
 use bytes::Bytes;
-use keel_core::command::{Command, OpReply, Refusal, cost};
+use keel_core::command::{OpReply, Refusal, cost};
 use keel_core::limits::REQUEST_BYTES_MAX;
 use keel_core::store::auth::Identity;
 use keel_core::store::mvcc::{self, record};
@@ -54,8 +54,6 @@ pub(super) enum Requester {
 #[derive(Clone, Debug)]
 pub(super) struct PendingRequest {
     pub(super) requester: Requester,
-    /// What it proposes.
-    command: Option<Arc<Command>>,
     /// When the request was made.
     pub(super) since: Instant,
 }
@@ -103,11 +101,7 @@ impl Walk {
         whose: Requester,
         input: Input,
     ) -> Result<(), Violation> {
-        let command = match &input {
-            Input::Propose { proposal } => Some(Arc::clone(&proposal.command)),
-            _ => None,
-        };
-        let asked = PendingRequest { requester: whose, command, since: self.env.now() };
+        let asked = PendingRequest { requester: whose, since: self.env.now() };
         let life =
             self.members[at].running_process.as_mut().expect("requests only reach running members");
         life.pending_requests.add_request(ticket, asked);
@@ -159,12 +153,7 @@ impl Walk {
         }
         let asked = life.pending_requests.complete_request(ticket)?;
         // As a server does, it reads the response to a large write from the state after it.
-        let reply = match (reply, asked.command) {
-            (Ok(Reply::Point(view)), Some(command)) => {
-                Ok(view.kv.outline_written(command).finish().whole())
-            }
-            (reply, _) => reply,
-        };
+        let reply = reply.map(Reply::into_whole);
         match (asked.requester, reply) {
             // A server passes a renewal on to its leader, and goes on asking while the client waits.
             (Requester::Client(client, operation), Err(Refusal::NotPrimary))

@@ -73,9 +73,7 @@ impl Walk {
         let resources = Resources::new(memory, planner.is_disk_full())
             .compacting_at_quota(!old && release.happens(knobs.compact_at_quota))
             .shadowing(knobs.starts_as_shadow(at))
-            .with_leader_priority(knobs.leader_priority(at))
-            .monitored()
-            .spilling();
+            .with_leader_priority(knobs.leader_priority(at));
         let mut node = RecordedNode::new(config, boot, seed.number(), now, resources, finished);
         if let Some(CompactionPace { versions, pause }) = compaction_pace(knobs) {
             node.step(now, Input::CompactionPace { versions, pause });
@@ -103,5 +101,5 @@ fn boot(at: usize, id: NodeId, recovered: Recovered, env: &Environment) -> Resul
     }
     let entries = recovered.entries.iter().cloned().map(decode_entry);
     let entries = entries.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
-    Boot::recovered_with(recovered, entries, None).map_err(String::from)
+    Boot::recovered(recovered, entries, None).map_err(String::from)
 }

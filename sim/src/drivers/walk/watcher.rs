@@ -49,7 +49,7 @@ impl NewWatch {
         let NewWatch { stream, watch, permit, .. } = self;
         hub.step(clock, HubInput::Open { stream });
         hub.step(clock, HubInput::Credit { stream, bytes: CREDIT });
-        hub.create_permitted(clock, stream, watch, permit);
+        hub.step(clock, HubInput::Create { stream, watch, permit });
     }
 }
 

@@ -129,7 +129,7 @@ fn machine_of(member: &Member) -> usize {
 }
 
 fn committed_size(view: &View) -> Option<usize> {
-    view.desired_membership().map(|declaration| declaration.peers.len())
+    view.cluster.desired.as_ref().map(|declaration| declaration.peers.len())
 }
 
 fn require(

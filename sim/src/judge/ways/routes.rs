@@ -85,7 +85,7 @@ fn through_files(sample: Sample<'_>, log: Write, state: Arc<Checkpoint>) -> Resu
     }
     let (_, recovered) = recovery.finish().map_err(text)?;
     let entries = decoded(recovered.entries.clone())?;
-    Ok(Boot::recovered_with(recovered, entries, None)?)
+    Ok(Boot::recovered(recovered, entries, None)?)
 }
 
 /// Salvages a data directory in which a segment of garbage follows the log.
@@ -96,7 +96,7 @@ fn through_salvage(sample: Sample<'_>) -> Result<Boot, String> {
     let Salvaged { recovered, damage, .. } = salvage(&whole.chain([garbage]).collect());
     same("the damaged files", 1, damage.len())?;
     let entries = decoded(recovered.entries.clone())?;
-    Ok(Boot::recovered_with(recovered, entries, None)?)
+    Ok(Boot::recovered(recovered, entries, None)?)
 }
 
 /// Sends a snapshot that announces this configuration. The follower stores it.
@@ -144,9 +144,9 @@ fn into_new_cluster(sample: Sample<'_>) -> Result<Boot, String> {
     let cluster = Cluster { id: !old.cluster.id, members, ..Cluster::default() };
     let (write, state) = reborn(saved(old)?, cluster.clone());
     let new = through_files(sample, write, state)?.checkpoint.ok_or("no state is restored")?;
-    let Cluster { id, members, removed, version, downgrade } = new.cluster.clone();
+    let Cluster { id, members, removed, version, downgrade, desired } = new.cluster.clone();
     same("the last entry", (Index(1), Term(1)), (new.index, new.term))?;
-    same("the members", cluster, Cluster { id, members, removed, ..Cluster::default() })?;
+    same("the members", cluster, Cluster { id, members, removed, desired, ..Cluster::default() })?;
     same("the voters", &[STRANGER].into(), &new.config.everybody())?;
     let cluster = Cluster { version, downgrade, ..(*old.cluster).clone() };
     let state =

@@ -103,7 +103,7 @@ fn start_checkpoint(recovered: Recovered) -> Option<(NodeId, Arc<Checkpoint>)> {
     let (cluster, me) = recovered.owner?;
     let entries = recovered.entries.iter().cloned().map(decode_entry);
     let entries = entries.collect::<Result<_, _>>().ok()?;
-    let boot: Boot = Boot::recovered_with(recovered, entries, None).ok()?;
+    let boot: Boot = Boot::recovered(recovered, entries, None).ok()?;
     Some((me, still(me, cluster, boot)))
 }
 

@@ -6,11 +6,11 @@ use super::*;
 /// name `size` members, and so does the committed membership. An `unstarted` member is from `member add`.
 fn after(surveys: &str, size: u64) -> String {
     let mut autopilot = Autopilot::new(Duration::from_secs(1));
-    let desired = DesiredMembership { peers: peers(size), ..DesiredMembership::default() };
+    let desired = DesiredMembership { peers: peers(size) };
     let decide = |(minutes, places)| {
         let (now, survey) =
             (Instant(0).after(Duration::from_mins(minutes)), survey(places, 1, size));
-        autopilot.observe(now, &survey);
+        autopilot.observe(now, &survey, &Signs::default());
         autopilot.lead(now, &survey, Some(&desired)).or_else(|| autopilot.assist(now, &survey))
     };
     let steps = Vec::from_iter((0..).zip(surveys.split(", ")).map(decide));
@@ -97,12 +97,16 @@ fn the_host_of_a_voter_that_an_operator_has_removed_stays_out_for_a_while() {
     ] {
         let mut autopilot = Autopilot::new(Duration::from_secs(1));
         for third in before.split(", ") {
-            autopilot.observe(Instant(0), &survey(&format!("leader voter {third}"), 1, 3));
+            autopilot.observe(
+                Instant(0),
+                &survey(&format!("leader voter {third}"), 1, 3),
+                &Signs::default(),
+            );
         }
         let now = Instant(0).after(Duration::from_secs(seconds));
         let survey = survey(&format!("leader voter {then}+dismissed"), 1, 3);
-        autopilot.observe(now, &survey);
-        let desired = DesiredMembership { peers: peers(3), ..DesiredMembership::default() };
+        autopilot.observe(now, &survey, &Signs::default());
+        let desired = DesiredMembership { peers: peers(3) };
         let decided = in_words(autopilot.lead(now, &survey, Some(&desired)).expect("it leads"));
         assert!(decided.starts_with(expected), "{before}, {then} after {seconds} s: {decided}");
     }
@@ -142,7 +146,7 @@ fn a_lost_voter_returns_before_a_new_member_that_fetches_for_long() {
 fn nobody_drains_beside_a_plain_member() {
     let (survey, mut autopilot) =
         (survey("leader voter=0 voter", 3, 2), Autopilot::new(Duration::ZERO));
-    autopilot.observe(Instant(0), &survey);
-    let desired = DesiredMembership { peers: peers(2), ..DesiredMembership::default() };
+    autopilot.observe(Instant(0), &survey, &Signs::default());
+    let desired = DesiredMembership { peers: peers(2) };
     assert!(!autopilot.must_drain(Instant(0), &survey, &desired));
 }

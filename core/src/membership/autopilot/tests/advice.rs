@@ -11,7 +11,6 @@ use alloc::collections::BTreeMap;
 /// Pairs a value of each variant with its story. It does not compile if one is missing, unless it is listed after a `;`.
 macro_rules! stories {
     ($kind:ident: $($variant:ident $(($($value:expr),*))? $({$($field:tt)*})? => $story:expr,)* $(; $($other:ident),*)?) => {{
-        #[allow(deprecated, reason = "nobody waits for those")]
         #[allow(unreachable_patterns, reason = "a variant may have several stories")]
         let _is_exhaustive = |wait: $kind| match wait {
             $($kind::$variant { .. } => (),)*
@@ -127,9 +126,9 @@ fn the_advice_of_each_wait_leads_to_a_serving_cluster() {
         Confirmation(by_id([4, 5, 6])) =>
             "| start 1 2 3; copy 1 4, copy 2 5, copy 3 6, stop 1 2 3, --peers 4 5 6, start 4 5 6
              | recover --moved | recover 4",
-        // Nobody waits for the first four any more. The others need members without the autopilot, or a leader that
-        // remembers, so real processes and the checker follow their advice.
-        ; Agreement, Healthy, SameId, Survivor, Adoption, Fenced, Removed
+        // These need members without the autopilot, or a leader that remembers, so
+        // real processes and the checker follow their advice.
+        ; Adoption, Fenced, Removed
     });
 }
 

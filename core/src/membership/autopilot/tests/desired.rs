@@ -3,7 +3,7 @@
 use super::*;
 
 fn of_size(size: u64) -> DesiredMembership {
-    DesiredMembership { peers: peers(size), ..DesiredMembership::default() }
+    DesiredMembership { peers: peers(size) }
 }
 
 /// A survey in which each place declares a size, or is silent for 0.
@@ -81,9 +81,9 @@ fn only_a_url_that_some_flags_name_gets_a_vote() {
 #[test]
 fn a_learner_that_has_given_way_joins_last() {
     let mut autopilot = Autopilot::new(Duration::from_secs(1));
-    autopilot.observe(Instant(0), &survey("leader learner+added empty", 1, 3));
+    autopilot.observe(Instant(0), &survey("leader learner+added empty", 1, 3), &Signs::default());
     let survey = survey("leader empty empty", 1, 3);
-    autopilot.observe(Instant(0), &survey);
+    autopilot.observe(Instant(0), &survey, &Signs::default());
     let step = autopilot.lead(Instant(0), &survey, Some(&of_size(3)));
     assert_eq!(step, Some(Step::AddLearner(NodeId(DRAWN + 3), url(3))));
 }
@@ -122,7 +122,7 @@ fn a_drained_member_that_stays_restarts_when_the_quorum_can_spare_it() {
         let (survey, mut autopilot) =
             (survey(places, 2, 3), Autopilot::new(Duration::from_secs(1)));
         let now = Instant(0).after(Duration::from_secs(seconds));
-        autopilot.observe(now, &survey);
+        autopilot.observe(now, &survey, &Signs::default());
         assert_eq!(
             autopilot.must_undrain(now, &survey, Instant(0)),
             restarts,

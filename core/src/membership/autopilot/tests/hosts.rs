@@ -296,7 +296,7 @@ impl ModelHosts {
         let desired = self.desired.get(&own.cluster.id).cloned();
         let sick = self.processes.iter().filter(|(_, it)| it.is_sick).map(|(url, _)| url.clone());
         let mut autopilot = Autopilot::new(Duration::from_secs(1));
-        autopilot.observe_with(now, survey, &Signs { sick: sick.collect(), ..Signs::default() });
+        autopilot.observe(now, survey, &Signs { sick: sick.collect(), ..Signs::default() });
         if own.leader == NodeId::NONE {
             return Some(wait_for_leader(survey));
         }

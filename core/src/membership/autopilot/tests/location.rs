@@ -3,7 +3,7 @@
 use super::*;
 
 fn desired(places: [u64; 3]) -> DesiredMembership {
-    DesiredMembership { peers: places.map(url).into(), ..DesiredMembership::default() }
+    DesiredMembership { peers: places.map(url).into() }
 }
 
 /// Like [`survey`], but `moved` members are listed at their place plus 10.
@@ -22,7 +22,7 @@ fn after_move(places: &str, me: u64, size: u64) -> Survey {
 
 fn step_after(survey: &Survey, seconds: u64) -> Step {
     let mut autopilot = Autopilot::new(Duration::from_secs(1));
-    autopilot.observe(Instant(0), survey);
+    autopilot.observe(Instant(0), survey, &Signs::default());
     let now = Instant(0).after(Duration::from_secs(seconds));
     autopilot.lead(now, survey, Some(&desired([1, 2, 3]))).expect("it leads")
 }
@@ -162,8 +162,7 @@ fn members_that_have_exchanged_urls_are_listed_where_they_run() {
     for (ids, changes) in [([1, 3, 2], 3), ([2, 3, 1], 4)] {
         let listed = (1..=3).flat_map(|id| successor(NodeId(id), &at(id))).collect();
         let mut cluster = Cluster { id: CLUSTER, members: listed, ..Cluster::default() };
-        let flags =
-            DesiredMembership { peers: (1..=3).map(at).collect(), ..DesiredMembership::default() };
+        let flags = DesiredMembership { peers: (1..=3).map(at).collect() };
         let mut committed = flags.clone();
         for left in (0..=changes).rev() {
             let report = |id| {
@@ -175,7 +174,7 @@ fn members_that_have_exchanged_urls_are_listed_where_they_run() {
             let survey =
                 Survey { me: at(1), reports: (1..=3).map(at).zip(ids.map(report)).collect() };
             let mut autopilot = Autopilot::new(Duration::from_secs(1));
-            autopilot.observe(Instant(0), &survey);
+            autopilot.observe(Instant(0), &survey, &Signs::default());
             let step = autopilot.lead(Instant(0), &survey, Some(&committed));
             assert_eq!(step == Some(Step::Rest), left == 0, "{ids:?}, {left} left: {step:?}");
             let next = Relocation::next(&survey, Some(&committed));
@@ -215,8 +214,8 @@ fn a_member_that_serves_outside_the_list_and_the_flags_is_not_called_silent() {
         let mut survey = after_move(places, me, 1);
         running_at(&mut survey, 2).leader = NodeId(second_follows);
         let mut autopilot = Autopilot::new(Duration::from_secs(1));
-        autopilot.observe(Instant(0), &survey);
-        let only_first = DesiredMembership { peers: [url(1)].into(), ..Default::default() };
+        autopilot.observe(Instant(0), &survey, &Signs::default());
+        let only_first = DesiredMembership { peers: [url(1)].into() };
         let step = autopilot.lead(Instant(0), &survey, Some(&only_first));
         assert_eq!(step, Some(Step::Wait(wait)), "{places}");
     }
@@ -246,7 +245,7 @@ fn one_hosts_flags_take_only_a_vacant_or_dead_place() {
 #[test]
 fn a_replacement_does_not_cost_a_renamed_member_its_place() {
     let with = |more: [u64; 2]| -> Peers { [1, 2, 3].into_iter().chain(more).map(url).collect() };
-    let desire = |more| DesiredMembership { peers: with(more), ..DesiredMembership::default() };
+    let desire = |more| DesiredMembership { peers: with(more) };
     let add = || Some(Step::AddLearner(NodeId(DRAWN + 6), url(6)));
     for (places, committed, seconds, expected) in [
         // The new host gets the dead member's place, not the URL that `member update` has vacated.
@@ -267,7 +266,7 @@ fn a_replacement_does_not_cost_a_renamed_member_its_place() {
         let mut survey = after_move(&format!("leader voter voter {places}"), 1, 5);
         survey.reports.get_mut(&url(6)).expect("it answers").declared = with([14, 6]);
         let mut autopilot = Autopilot::new(Duration::from_secs(1));
-        autopilot.observe(Instant(0), &survey);
+        autopilot.observe(Instant(0), &survey, &Signs::default());
         let now = Instant(0).after(Duration::from_secs(seconds));
         let step = autopilot.lead(now, &survey, Some(&desire(committed)));
         let change = step.filter(|it| !matches!(it, Step::Wait(_)));

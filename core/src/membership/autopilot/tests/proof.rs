@@ -138,7 +138,7 @@ fn a_copy_is_redundant_when_a_quorum_of_the_desired_size_has_all_of_it() {
     ]) {
         let survey = survey(places, 1, 3);
         let mut autopilot = Autopilot::new(Duration::ZERO);
-        autopilot.observe(Instant(0), &survey);
+        autopilot.observe(Instant(0), &survey, &Signs::default());
         let found = label.is_redundant(&survey, autopilot.health(), 3);
         assert_eq!(found, is_redundant, "{places}: {label:?}");
         assert_eq!(CopyLabel::decode(&label.encode()), Some(label));

@@ -1,7 +1,8 @@
-//! The encoding of users and roles.
+//! The encoding of users and roles. The desired membership follows them in the same frame.
 
 use super::desired_membership::{decode_desired_membership, encode_desired_membership};
 use super::{FieldReader, VERSION, put_count, put_string, put_strings, versioned};
+use crate::store::DesiredMembership;
 use crate::store::auth::{Access, Auth, Permission, Role, User};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -9,9 +10,9 @@ use bytes::Bytes;
 
 /// Encodes users and roles: version, whether authentication is enabled, the auth revision; count
 /// and users, ordered by name, with password hash and roles; count and roles, ordered by name, with
-/// their permissions; then the declaration, if there is one.
+/// their permissions; then the desired membership, if there is one.
 #[must_use]
-pub fn encode_auth(auth: &Auth) -> Vec<u8> {
+pub fn encode_auth(auth: &Auth, desired: Option<&DesiredMembership>) -> Vec<u8> {
     let mut out = Vec::new();
     out.push(VERSION);
     put_optional_bool(&mut out, auth.enabled());
@@ -33,13 +34,13 @@ pub fn encode_auth(auth: &Auth) -> Vec<u8> {
             put_bytes(&mut out, range_end);
         }
     }
-    out.extend(auth.carried_membership().into_iter().flat_map(encode_desired_membership));
+    out.extend(desired.into_iter().flat_map(encode_desired_membership));
     out
 }
 
 /// Decodes the output of [`encode_auth`]; `None` for anything else.
 #[must_use]
-pub fn decode_auth(bytes: &[u8]) -> Option<Auth> {
+pub fn decode_auth(bytes: &[u8]) -> Option<(Auth, Option<DesiredMembership>)> {
     let mut reader = versioned(bytes)?;
     let enabled = read_optional_bool(&mut reader)?;
     let revision = reader.u64()?;
@@ -57,11 +58,9 @@ pub fn decode_auth(bytes: &[u8]) -> Option<Auth> {
         let role: Option<Role> = (0..count).map(|_| permission(&mut reader)).collect();
         roles.insert(name, role?);
     }
-    let mut auth = Auth::new(enabled, revision, users, roles);
-    if !reader.is_empty() {
-        auth.carry_membership(Some(decode_desired_membership(reader.rest)?));
-    }
-    Some(auth)
+    let desired =
+        if reader.is_empty() { None } else { Some(decode_desired_membership(reader.rest)?) };
+    Some((Auth::new(enabled, revision, users, roles), desired))
 }
 
 fn permission(reader: &mut FieldReader<'_>) -> Option<Permission> {

@@ -1,18 +1,15 @@
 //! The encoding of the autopilot's desired membership.
 
-use super::{VERSION, put_count, put_string, put_strings, versioned};
+use super::{VERSION, put_count, put_strings, versioned};
 use crate::store::DesiredMembership;
 use alloc::vec::Vec;
 
-/// Encodes a declaration: version, count and peers, then count, URLs and digests of those that are outdated.
-pub(crate) fn encode_desired_membership(declaration: &DesiredMembership) -> Vec<u8> {
+/// Encodes the version, the count and the peers, then an empty list. Stored data may have URLs with digests in
+/// that list, which mean nothing.
+pub(crate) fn encode_desired_membership(desired: &DesiredMembership) -> Vec<u8> {
     let mut out = Vec::from([VERSION]);
-    put_strings(&mut out, &Vec::from_iter(declaration.peers.iter().cloned()));
-    put_count(&mut out, declaration.outdated.len());
-    for (url, digest) in &declaration.outdated {
-        put_string(&mut out, url);
-        out.extend_from_slice(&digest.to_le_bytes());
-    }
+    put_strings(&mut out, &Vec::from_iter(desired.peers.iter().cloned()));
+    put_count(&mut out, 0);
     out
 }
 
@@ -20,7 +17,25 @@ pub(crate) fn encode_desired_membership(declaration: &DesiredMembership) -> Vec<
 pub(crate) fn decode_desired_membership(bytes: &[u8]) -> Option<DesiredMembership> {
     let mut reader = versioned(bytes)?;
     let peers = reader.strings()?.into_iter().collect();
-    let outdated = (0..reader.count(8)?).map(|_| Some((reader.string()?, reader.u32()?)));
-    let outdated = outdated.collect::<Option<_>>()?;
-    reader.is_empty().then_some(DesiredMembership { peers, outdated })
+    for _ in 0..reader.count(8)? {
+        reader.string()?;
+        reader.u32()?;
+    }
+    reader.is_empty().then_some(DesiredMembership { peers })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_digests_are_passed_over() {
+        let desired = DesiredMembership { peers: ["a".into()].into() };
+        let mut stored = encode_desired_membership(&desired);
+        stored.truncate(stored.len() - 4);
+        put_strings(&mut stored, &["b".into()]);
+        assert_eq!(decode_desired_membership(&stored), None, "the digest is missing");
+        stored.extend([1, 2, 3, 4]);
+        assert_eq!(decode_desired_membership(&stored), Some(desired));
+    }
 }

@@ -1,10 +1,11 @@
 //! Recording of a history in its exact state, so that a replay behaves like the original. A
 //! checkpoint is not sufficient, because restoring it may rewrite chunks.
 
-use super::super::chunk::{ChunkRecords, RecordLink, set_bits};
+use super::super::chunk::{ChunkRecords, RecordLink};
 use super::super::record;
 use super::{CHUNK_POSITIONS, History, HistoryTail};
 use crate::basics::code::{Code, Reader, Writer};
+use crate::basics::set_bits;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -22,7 +23,7 @@ impl History {
         for (number, records, live) in self.sealed_chunks() {
             out.u64(number);
             out.fixed(live);
-            records.to_bytes().encode(&mut out);
+            records.encoded().to_bytes().encode(&mut out);
             self.digests.get(number).cloned().encode(&mut out);
             if out.len() > PIECE {
                 core::mem::take(&mut out).pieces(each)?;

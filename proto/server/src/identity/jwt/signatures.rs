@@ -12,7 +12,6 @@ use ring::rand::SystemRandom;
 use ring::signature::{self as sig, EcdsaKeyPair, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use rustls_pki_types::PrivateKeyDer;
 use secrecy::{ExposeSecret, SecretSlice};
-use std::panic::AssertUnwindSafe;
 
 const OTHER_KIND: &str = "it is another kind of key";
 /// In place of a library's error, which may quote the key.
@@ -78,7 +77,7 @@ impl TokenSigner {
     pub(super) fn sign(&self, text: &[u8]) -> Option<Vec<u8>> {
         Some(match self.private.as_ref()? {
             SigningKey::Hmac(key) => hmac::sign(key, text).as_ref().to_vec(),
-            SigningKey::Rsa(key) => key.0.sign(text).ok()?,
+            SigningKey::Rsa(key) => key.sign(text).ok()?,
             SigningKey::Ecdsa(key) => key.sign(&SystemRandom::new(), text).ok()?.as_ref().to_vec(),
             SigningKey::P521(key) => {
                 let signature: p521::ecdsa::Signature = key.sign(text);
@@ -112,8 +111,7 @@ fn verify_p521(key: &[u8], text: &[u8], signature: &[u8]) -> Option<()> {
 
 enum SigningKey {
     Hmac(hmac::Key),
-    /// It never changes, so a panic cannot leave it broken.
-    Rsa(AssertUnwindSafe<Box<dyn token_keys::Signer>>),
+    Rsa(Box<dyn token_keys::Signer>),
     Ecdsa(EcdsaKeyPair),
     P521(p521::ecdsa::SigningKey),
     Ed25519(Ed25519KeyPair),
@@ -169,7 +167,7 @@ impl Method {
             Method::Rsa(scheme) => {
                 let (signer, public) = token_keys::rsa_signer(&der()?, scheme)
                     .ok_or("expected RSA with 1024 to 8192 bits, for PS512 with more than 1024")?;
-                Ok((SigningKey::Rsa(AssertUnwindSafe(signer)), public))
+                Ok((SigningKey::Rsa(signer), public))
             }
             Method::Ecdsa(algorithm, _) => {
                 let pkcs8 = token_keys::whole_curve_key(&der()?).ok_or(OTHER_KIND)?;

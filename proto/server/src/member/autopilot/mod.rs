@@ -107,7 +107,7 @@ impl Pilot {
         self.exchange.moved.take().into_iter().for_each(|url| self.autopilot.on_moved(now, url));
         self.autopilot.complete(&mut survey);
         self.exchange.routes.observe(&survey);
-        self.autopilot.observe_with(now, &survey, &self.surveyor.signs);
+        self.autopilot.observe(now, &survey, &self.surveyor.signs);
         let size = committed.map_or(0, |it| it.peers.len()).max(survey.own().declared.len());
         self.review_copies(&survey, size);
         survey

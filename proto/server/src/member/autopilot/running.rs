@@ -74,8 +74,7 @@ impl Pilot {
         let mut drained = None;
         while !self.exchange.requests.borrow().recovery {
             let Some(survey) = self.survey_as_member(handle).await else { return };
-            let (now, desired) =
-                (self.host.time().now(), handle.latest().desired_membership().cloned());
+            let (now, desired) = (self.host.time().now(), handle.latest().cluster.desired.clone());
             let best = self.surveyor.signs.best_survivor(&survey);
             self.exchange.best_survivor.replace(best.cloned());
             match drained {
@@ -109,7 +108,7 @@ impl Pilot {
         // A view pins memory, so none is held during the survey.
         let (desired, cluster) = {
             let view = handle.latest();
-            (view.desired_membership().cloned(), view.cluster)
+            (view.cluster.desired.clone(), view.cluster)
         };
         self.follow_state(&cluster, desired.as_ref());
         let survey = self.survey(desired.as_ref()).await;
@@ -147,7 +146,7 @@ impl Pilot {
     async fn act(&self, handle: &Handle, survey: &Survey) {
         let (view, now) = (handle.latest(), self.host.time().now());
         let (cluster, is_manual) = (&*view.cluster, self.autopilot.is_manual(&view.cluster));
-        let desired = view.desired_membership();
+        let desired = view.cluster.desired.as_ref();
         // An operator's changes have made it obsolete, and a relocation could undo one.
         let shown = desired.filter(|_| !is_manual);
         if !is_manual

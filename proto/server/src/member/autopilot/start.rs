@@ -53,7 +53,7 @@ impl Pilot {
     pub(in crate::member) fn announce_member(&self, (cluster, id): (u64, NodeId), boot: &Boot) {
         let state = boot.checkpoint.as_ref();
         let cluster = Cluster { id: cluster, ..boot.committed_cluster(id) };
-        self.follow_state(&cluster, state.and_then(|it| it.desired_membership()));
+        self.follow_state(&cluster, state.and_then(|it| it.cluster.desired.as_ref()));
         self.exchange.copies.note_revisions(state.map(|it| it.store.revision()));
         // Among members without a leader, the highest applied index marks the newest membership.
         let (last, applied) = (boot.last_entry(), boot.hard.commit);

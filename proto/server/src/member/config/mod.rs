@@ -2,14 +2,12 @@
 
 mod autopilot;
 mod backups;
-mod node;
 mod rollback;
 mod root_password;
 pub(super) mod traffic;
 
 pub use autopilot::AutopilotConfig;
 pub use backups::Backups;
-pub use node::{CLUSTER_TOKEN_DEFAULT, default_node};
 pub use rollback::{EtcdVersion, RollbackSetting};
 pub use root_password::RootPassword;
 
@@ -22,7 +20,7 @@ use crate::telemetry::audit::AuditWriter;
 pub use crate::telemetry::metrics::FeatureGate;
 use crate::telemetry::spans::Tracing;
 use crate::telemetry::timing::SlowThresholds;
-use keel_core::limits::LEADER_PRIORITY_DEFAULT;
+use keel_core::limits::{LEADER_PRIORITY_DEFAULT, QUOTA_DEFAULT};
 use keel_core::members::Cluster;
 use keel_core::storage::planner::FileOptions;
 pub use keel_host::disk::CommitMethod;
@@ -134,8 +132,8 @@ pub struct Config {
     pub owns_process: bool,
 }
 
-/// etcd's default quota, in bytes.
-pub const QUOTA_DEFAULT: i64 = 2 * 1024 * 1024 * 1024;
+/// The default of `--initial-cluster-token`.
+pub const CLUSTER_TOKEN_DEFAULT: &str = "etcd-cluster";
 
 /// How long a graceful stop waits for clients, like etcd's request timeout.
 pub const DRAIN: Duration = Duration::from_secs(7);

@@ -411,10 +411,7 @@ impl<H: Host> MemberFiles<H> {
 
     /// Stored chunks as parts of their files: memory that the kernel can drop and read again.
     fn chunks(&mut self, placed: Vec<Placed>) -> Result<Vec<Chunk>, Failure> {
-        let chunk = |Placed { number, version, file, at, len }| {
-            Ok(Chunk { number, version, bytes: self.disk.read(file, at..at + len)? })
-        };
-        placed.into_iter().map(chunk).collect()
+        Ok(Placed::read_all(&placed, |file, part| self.disk.read(file, part))?)
     }
 
     /// Whether commits wait for etcd's log, and not for the member's own.

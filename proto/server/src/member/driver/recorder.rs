@@ -64,11 +64,6 @@ impl RecordedNode {
         RecordedNode { node: Node::with_resources(config, boot, seed, now, resources), recorder }
     }
 
-    /// [`Node::reply_with_views`], which decides nothing and so is not recorded.
-    pub(in crate::member) fn reply_with_views(&mut self) {
-        self.node.reply_with_views();
-    }
-
     /// [`Node::set_read_ahead`], of which the same holds.
     pub(in crate::member) fn set_read_ahead(
         &mut self,

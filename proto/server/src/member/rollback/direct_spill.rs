@@ -42,10 +42,8 @@ pub(super) async fn spill_into<T>(
         let (ops, placed) = planner.store_ahead(spill.unwritten.take());
         disk.submit(Plan { id: 0, lane: Lane::Bulk, ops });
         disk.done().await.result?;
-        for Placed { number, version, file, at, len } in placed {
-            let bytes = disk.read(file, at..at + len)?;
-            spill.written.borrow_mut().push(Chunk { number, version, bytes });
-        }
+        let written = Placed::read_all(&placed, |file, part| disk.read(file, part))?;
+        spill.written.borrow_mut().extend(written);
     }
 }
 

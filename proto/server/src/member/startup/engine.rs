@@ -157,17 +157,14 @@ impl<H: ServerRuntime> EngineBuilder<'_, H> {
             AutoCompaction::Off | AutoCompaction::Revision(_) => None,
         };
         let resources = Resources::new(config.limits.memory_bytes, planner.is_disk_full())
-            .monitored()
             .with_leader_priority(config.leader_priority)
             .compacting_at_quota(config.compacts_at_quota)
             .with_expired_revision(starts.as_ref().and_then(StartTimes::expired_revision))
-            .shadowing(config.shadow.is_some())
-            .spilling();
+            .shadowing(config.shadow.is_some());
         let mut node = RecordedNode::new(mine.clone(), boot, seed, now, resources, recorder);
         if let Some(starts) = starts {
             record_start(starts, node.view().kv.revision(), disk, logger);
         }
-        node.reply_with_views();
         node.set_read_ahead(disk.read_ahead());
         if let Some(CompactionPace { versions, pause }) = config.compaction_pace {
             node.step(now, Input::CompactionPace { versions, pause });
@@ -184,7 +181,7 @@ impl<H: ServerRuntime> EngineBuilder<'_, H> {
         node: &RecordedNode,
         hubs: Vec<HubHandle>,
     ) -> (Handle, ServiceRequests, StatePublisher) {
-        let first = first_id(self.host.time().unix(), mine.id);
+        let first = Ticket::first(mine.id, self.host.time().unix()).0;
         let tokens = Tokens::new(self.config.authentication.ttl);
         let shared = PublishedState::new(node.view(), node.status(), first, tokens);
         let (sender, inbox) = mpsc::channel(self.config.limits.inbox);
@@ -356,24 +353,4 @@ fn defragment<H: Host>(host: &H, logger: &Logger, handle: Handle, usage: Usage, 
             logger.info("finished defragmenting directory", &fields);
         }
     });
-}
-
-/// The start of the id generator, as in etcd: two bytes of the member's id, five of the time in
-/// milliseconds, one for a counter. A restarted member continues above all ids that it used before,
-/// unless it used more than 256 per millisecond on average.
-fn first_id(unix: Duration, member: NodeId) -> u64 {
-    let millis = u64::try_from(unix.as_millis()).unwrap_or(u64::MAX);
-    (member.0 << 48) | ((millis & 0xff_ffff_ffff) << 8)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_first_id_holds_the_member_the_time_and_room_for_a_counter() {
-        let unix = Duration::from_millis(0x0192_3456_789a);
-        let id = first_id(unix, NodeId(0xdead_beef_0000_1234));
-        assert_eq!(id, 0x1234_9234_5678_9a00);
-    }
 }

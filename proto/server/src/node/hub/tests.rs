@@ -72,7 +72,7 @@ impl Interleaving {
         let stream = self.hub.open();
         let keys = Some(Keys::One("a".into()));
         let permit = WatchPermit::anonymous(&view(&self.store));
-        stream.create_permitted(Watch { keys, ..Watch::default() }, permit);
+        stream.create(Watch { keys, ..Watch::default() }, permit);
         self.streams.push((stream, Vec::new()));
     }
 
@@ -181,7 +181,7 @@ fn one_of_several_hubs_is_woken_for_all_keys_while_a_client_polls() {
     world.publish();
     let mut stream = world.hub.open();
     let watch = Watch { keys: Some(Keys::One("a".into())), progress: true, ..Watch::default() };
-    stream.create_permitted(watch, WatchPermit::anonymous(&view(&world.store)));
+    stream.create(watch, WatchPermit::anonymous(&view(&world.store)));
     stream.progress();
     stream.progress();
     // The time in ms, the number of puts, the calls that they cause, and what the client knows after a tick.
@@ -232,7 +232,7 @@ fn the_state_before_a_compaction_gives_way_to_writes() {
     let account = crate::admission::Admission::new(4096, None).open("client:1");
     let mut stream = world.hub.open_for(Some(&account));
     let watch = Watch { keys: Some(Keys::All), ..Watch::default() };
-    stream.create_permitted(watch, WatchPermit::anonymous(&view(&world.store)));
+    stream.create(watch, WatchPermit::anonymous(&view(&world.store)));
     let settle = |world: &mut Interleaving| {
         world.publish();
         while let Ok(call) = world.calls.try_recv() {
@@ -263,7 +263,7 @@ fn a_stop_yields_among_many_watches_whose_stream_knows_of_its_end_before_the_fir
     let mut stream = world.hub.open();
     for _ in 0..WATCHES {
         let watch = Watch { keys: Some(Keys::All), ..Watch::default() };
-        stream.create_permitted(watch, WatchPermit::anonymous(&view(&world.store)));
+        stream.create(watch, WatchPermit::anonymous(&view(&world.store)));
     }
     while world.turn() {}
     let mut cx = Context::from_waker(Waker::noop());

@@ -7,11 +7,28 @@ use crate::messages::refusal::BadRequest;
 use crate::messages::wire::etcdserverpb as pb;
 use bytes::Bytes;
 use keel_core::command::{Command, Range};
-use keel_core::limits::LARGE_ENTRY_BYTES;
+use keel_core::limits::{LARGE_ENTRY_BYTES, REQUEST_BYTES_MAX, TXN_OPS_MAX};
 use keel_core::store::auth::Identity;
 use keel_core::{Entry, EntryKind, LeaseId, NodeId, Payload, Proposal, RawEntry, Ticket};
 use prost::Message;
 use std::sync::Arc;
+
+/// Makes a proposal of a request that no user has made. Puts, deletions and transactions get etcd's checks, with its
+/// default limits.
+///
+/// # Errors
+///
+/// The request is invalid or too large, or it has no operation.
+pub fn propose_request(
+    ticket: Ticket,
+    logged: pb::InternalRaftRequest,
+) -> Result<Proposal, DecodeError> {
+    let command = match logged.txn.clone() {
+        Some(txn) => Command::Txn(request::txn(txn, TXN_OPS_MAX)?),
+        None => command(logged.clone())?,
+    };
+    Ok(propose(ticket, command, logged, None, REQUEST_BYTES_MAX)?)
+}
 
 /// Makes a proposal of a command and of the request that it was converted from, on behalf of the user `by`.
 ///

@@ -19,5 +19,5 @@ pub use change::{
 };
 #[doc(hidden)]
 pub use entry::propose_again;
-pub use entry::{decode_entry, propose};
+pub use entry::{decode_entry, propose, propose_request};
 pub use keys::keys;

@@ -301,6 +301,7 @@ fn a_real_snapshot_is_written_as_it_was_read() {
         members: backend.members().unwrap(),
         version: backend.cluster_version().unwrap(),
         downgrade: None,
+        desired: None,
     };
     let contents = Contents {
         kv,

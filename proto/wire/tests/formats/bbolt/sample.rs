@@ -25,6 +25,7 @@ pub(crate) fn contents(keys: u32, compacted: i64) -> Contents {
         members: [(id, member)].into(),
         version: String::from("3.7.0"),
         downgrade: None,
+        desired: None,
     };
     let lease = |lease, ttl, remaining| LeaseRecord { lease: LeaseId(lease), ttl, remaining };
     Contents {

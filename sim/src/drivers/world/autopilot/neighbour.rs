@@ -181,7 +181,7 @@ pub(super) fn check_state(at: usize, view: &View) -> Result<(), Violation> {
         return Err(stranger(format!("{} serves the neighbour's key", name(at))));
     }
     let listed = view.cluster.members.values().flat_map(|member| &member.peer_urls);
-    let declared = view.desired_membership().into_iter().flat_map(|it| &it.peers);
+    let declared = view.cluster.desired.iter().flat_map(|it| &it.peers);
     match listed.chain(declared).find(|url| url.contains(NEIGHBOUR)) {
         Some(url) => Err(stranger(format!("{} counts on {url}", name(at)))),
         None => Ok(()),

@@ -310,7 +310,7 @@ impl Site<'_> {
     /// A voter that has its volume leaves only if it is not desired and its successors vote, or after a long absence.
     fn on_removal(&self, id: NodeId, host: usize, view: &View) -> Result<(), Violation> {
         let votes = |url| view.cluster.voters().any(|(_, it)| it.peer_urls.contains(url));
-        if view.desired_membership().is_none_or(|it| it.peers.iter().all(votes)) {
+        if view.cluster.desired.as_ref().is_none_or(|it| it.peers.iter().all(votes)) {
             return Ok(());
         }
         let bearers = self.layout.select(|it| it.host == host);

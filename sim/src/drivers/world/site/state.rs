@@ -49,7 +49,9 @@ impl Site<'_> {
                     format!("listed {} {}", hosts(&mut it.peer_urls.iter()), it.learner)
                 }));
             facts.extend(
-                view.desired_membership()
+                view.cluster
+                    .desired
+                    .as_ref()
                     .map(|it| format!("desired {}", hosts(&mut it.peers.iter()))),
             );
         }

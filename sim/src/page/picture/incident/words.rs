@@ -90,7 +90,9 @@ pub(super) fn result(reply: &Result<Reply, Refusal>) -> String {
             let compared = if txn.succeeded { "held" } else { "failed" };
             format!("the comparison {compared}, at revision {}", txn.revision)
         }
-        Ok(Reply::Point(view)) => format!("done at revision {}", view.kv.revision()),
+        Ok(Reply::Point(view) | Reply::Large { view, .. }) => {
+            format!("done at revision {}", view.kv.revision())
+        }
         Ok(_) => String::from("done"),
         Err(refusal) => format!("refused: {}", status(*refusal).message()),
     }

@@ -139,9 +139,7 @@ fn boot(
     config: &Config,
     read_ahead: Option<ReadAhead>,
 ) -> Result<Boot, Failure> {
-    // There may have been a crash between the creation of the first file and its first entries.
-    let blank = recovered.checkpoint.is_none() && recovered.entries.is_empty();
-    if blank && recovered.hard == HardState::default() {
+    if recovered.is_blank() {
         let me = recovered.owner.map_or(config.node.id, |(_, me)| me);
         return Ok(match config.initial {
             InitialMembership::New if !config.cluster.members.contains_key(&me) => {
@@ -170,7 +168,7 @@ fn boot(
     if restored.is_some() {
         return Ok(Boot { hard: recovered.hard, checkpoint: restored, entries, unwritten: None });
     }
-    Boot::recovered_with(recovered, entries, read_ahead)
+    Boot::recovered(recovered, entries, read_ahead)
         .map_err(|why| Failure::repairable(format!("{at}: the state is damaged: {why}")))
 }
 

@@ -11,7 +11,7 @@ const LEVEL_BITS: u32 = 6;
 
 /// The map. Clones share its data until one of them changes.
 #[derive(Clone, Debug)]
-pub(super) struct SparseMap<T> {
+pub(crate) struct SparseMap<T> {
     root: TrieNode<T>,
     /// The bits of a number that the levels below the root decide.
     shift: u32,
@@ -37,7 +37,7 @@ impl<T: Clone> Default for SparseMap<T> {
 }
 
 impl<T: Clone> SparseMap<T> {
-    pub(super) fn get(&self, number: u64) -> Option<&T> {
+    pub(crate) fn get(&self, number: u64) -> Option<&T> {
         let (mut node, mut shift) = (self.root_of(number)?, self.shift);
         loop {
             match node {
@@ -48,7 +48,7 @@ impl<T: Clone> SparseMap<T> {
         }
     }
 
-    pub(super) fn get_mut(&mut self, number: u64) -> Option<&mut T> {
+    pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut T> {
         self.root_of(number)?;
         let (mut node, mut shift) = (&mut self.root, self.shift);
         loop {
@@ -61,7 +61,7 @@ impl<T: Clone> SparseMap<T> {
     }
 
     /// The value of a number; a new one is created if there is none.
-    pub(super) fn get_or_insert(&mut self, number: u64, create: impl FnOnce() -> T) -> &mut T {
+    pub(crate) fn get_or_insert(&mut self, number: u64, create: impl FnOnce() -> T) -> &mut T {
         while self.root_of(number).is_none() {
             self.shift += LEVEL_BITS;
             let below = core::mem::replace(&mut self.root, TrieNode::empty(self.shift));
@@ -82,19 +82,36 @@ impl<T: Clone> SparseMap<T> {
         }
     }
 
-    pub(super) fn remove(&mut self, number: u64) {
+    pub(crate) fn remove(&mut self, number: u64) {
         if self.get(number).is_some() {
             self.root.remove(number, self.shift);
         }
     }
 
     /// The lowest number from `number` on that has a value, and that value.
-    pub(super) fn first_from(&self, number: u64) -> Option<(u64, &T)> {
+    pub(crate) fn first_from(&self, number: u64) -> Option<(u64, &T)> {
         self.root_of(number)?.first_from(number, self.shift)
     }
 
+    /// The highest number that has a value.
+    pub(crate) fn last(&self) -> Option<u64> {
+        let (mut node, mut number) = (&self.root, 0);
+        loop {
+            number <<= LEVEL_BITS;
+            match node {
+                TrieNode::Leaf(values) => {
+                    return Some(number | u64::from(values.taken.checked_ilog2()?));
+                }
+                TrieNode::Inner(children) => {
+                    number |= u64::from(children.taken.checked_ilog2()?);
+                    node = children.items.last()?;
+                }
+            }
+        }
+    }
+
     /// The numbers from `number` on and their values, ascending.
-    pub(super) fn iter_from(&self, number: u64) -> impl Iterator<Item = (u64, &T)> {
+    pub(crate) fn iter_from(&self, number: u64) -> impl Iterator<Item = (u64, &T)> {
         let next = |(before, _): &(u64, &T)| self.first_from(before.checked_add(1)?);
         core::iter::successors(self.first_from(number), next)
     }
@@ -188,7 +205,7 @@ impl<T: Clone> Places<T> {
 
     /// The taken places from `at` on, and their items.
     fn from(&self, at: u32) -> impl Iterator<Item = (u32, &T)> {
-        super::chunk::set_bits(self.taken >> at << at).zip(&self.items[self.rank(at)..])
+        set_bits(self.taken >> at << at).zip(&self.items[self.rank(at)..])
     }
 }
 
@@ -196,23 +213,16 @@ fn place(number: u64, shift: u32) -> u32 {
     (number >> shift) as u32 % 64
 }
 
-/// A set of positions in the history.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Positions(SparseMap<u64>);
-
-impl Positions {
-    pub(super) fn insert(&mut self, at: u64) {
-        *self.0.get_or_insert(at / 64, || 0) |= 1 << (at % 64);
-    }
-
-    pub(super) fn contains(&self, at: u64) -> bool {
-        self.slots(at / 64) & 1 << (at % 64) != 0
-    }
-
-    /// A bit for each of the positions in a chunk.
-    pub(super) fn slots(&self, chunk: u64) -> u64 {
-        self.0.get(chunk).copied().unwrap_or(0)
-    }
+/// The positions of the set bits.
+pub(crate) fn set_bits(mut bits: u64) -> impl Iterator<Item = u32> {
+    core::iter::from_fn(move || {
+        if bits == 0 {
+            return None;
+        }
+        let slot = bits.trailing_zeros();
+        bits &= bits - 1;
+        Some(slot)
+    })
 }
 
 #[cfg(test)]
@@ -247,6 +257,7 @@ mod tests {
                     *model.entry(number).or_insert(0) += nth;
                 }
                 prop_assert_eq!(all(&clone), before);
+                prop_assert_eq!(map.last(), model.keys().last().copied());
                 for near in [number.wrapping_sub(1), number, number.wrapping_add(1)] {
                     prop_assert_eq!(map.get(near), model.get(&near));
                     let first = model.range(near..).next().map(|(at, it)| (*at, it));

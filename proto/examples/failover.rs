@@ -3,17 +3,12 @@
 //!
 //! `cargo run --example failover`
 
-use bytes::Bytes;
-use keel_core::command::{Put, Range};
-use keel_core::members::Member;
-use keel_core::node::AutoCompaction;
-use keel_core::raft::{Change, ChangeStep};
-use keel_core::{
-    Boot, Command, Config, Entry, HardState, Index, Input, Instant, Keys, LeaseId, Node, NodeId,
-    Output, Payload, Proposal, Resources, Term, Ticket, Write,
-};
+use keel_core::command::Range;
+use keel_core::members::{Cluster, Member};
+use keel_core::{Config, Input, Instant, Keys, Node, NodeId, Output, Resources, Ticket};
+use keel_proto::messages::convert::{bootstrap, propose_request};
+use keel_proto::messages::pb::etcdserverpb::{InternalRaftRequest, PutRequest};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 const SIZE: u64 = 3;
@@ -64,16 +59,9 @@ impl Driver {
     }
 
     fn put(&mut self, member: NodeId, ticket: Ticket, key: &'static str) {
-        let command = Arc::new(Command::Put(Put {
-            key: key.into(),
-            value: "hello".into(),
-            lease: LeaseId::NONE,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        }));
-        // `bytes` is the command as a log file and a network would carry it. Here neither exists.
-        let proposal = Proposal { ticket, command, bytes: key.into(), by: None };
+        let put = PutRequest { key: key.into(), value: "hello".into(), ..PutRequest::default() };
+        let request = InternalRaftRequest { put: Some(put), ..Default::default() };
+        let proposal = propose_request(ticket, request).expect("it is valid");
         self.queue.push_back((member, Input::Propose { proposal }));
         self.advance(HEARTBEAT);
     }
@@ -101,7 +89,7 @@ impl Driver {
                     }
                     Output::Reply { ticket, reply: Ok(_) } => println!("{ticket:?} is committed"),
                     Output::Reply { ticket, reply: Err(why) } => println!("{ticket:?}: {why:?}"),
-                    // Later versions may add outputs.
+                    // `threads` beside this file shows what a driver does with the others.
                     _ => {}
                 }
             }
@@ -109,43 +97,11 @@ impl Driver {
     }
 }
 
-/// A member of a new cluster. All begin with the same committed log, which adds each as a voter.
 fn new_member(id: NodeId, now: Instant) -> Node {
-    let term = Term(1);
-    let add_voter = |n| {
-        let steps = vec![ChangeStep::AddVoter(NodeId(n))];
-        let change = Change { steps, member: Some(Member::default()), ..Change::default() };
-        let payload = Payload::Change { bytes: Bytes::from("add"), change: Arc::new(change) };
-        Entry { term, index: Index(n), payload }
-    };
-    let entries: Vec<_> = (1..=SIZE).map(add_voter).collect();
-    let hard = HardState { term, vote: NodeId::NONE, commit: Index(SIZE) };
-    let unwritten = Some(Write { hard: Some(hard), cut_from: None, entries: entries.clone() });
-    let config = Config {
-        id,
-        cluster_id: 1,
-        name: format!("m{id}"),
-        client_urls: Vec::new(),
-        version: String::from("3.7.0"),
-        heartbeat: HEARTBEAT,
-        election: 10 * HEARTBEAT,
-        pre_vote: true,
-        snapshot_count: 10_000,
-        catch_up_entries: 5000,
-        append_bytes: keel_core::limits::APPEND_BYTES_MAX,
-        lease_checkpoint: false,
-        quota_bytes: 64 << 20,
-        strict_reconfig: true,
-        learners_max: 1,
-        auto_compaction: AutoCompaction::Off,
-    };
+    let members = (1..=SIZE).map(|id| (NodeId(id), Member::default())).collect();
+    let cluster = Cluster { id: 1, members, ..Cluster::default() };
     // Election timeouts are drawn from the seed, so each member needs its own.
     let seed = id.0;
-    Node::with_resources(
-        config,
-        Boot { hard, checkpoint: None, entries, unwritten },
-        seed,
-        now,
-        Resources::default(),
-    )
+    let config = Config::new(id, cluster.id);
+    Node::with_resources(config, bootstrap(&cluster), seed, now, Resources::default())
 }
