@@ -135,7 +135,16 @@ fn nothing_is_left_for_later() {
         if source.path == "cli/tests/tidy.rs" {
             continue;
         }
-        for word in ["todo!(", "unimplemented!(", "dbg!(", "FIXME", "#[ignore]", ".unwrap()"] {
+        // An item that is kept only for old programs goes at once.
+        for word in [
+            "todo!(",
+            "unimplemented!(",
+            "dbg!(",
+            "FIXME",
+            "#[ignore]",
+            "#[deprecated",
+            ".unwrap()",
+        ] {
             let text = if word == ".unwrap()" { &source.shipped } else { &source.text };
             for (at, line) in lines_with(text, word) {
                 complaints.push(format!("{}:{at}: {}", source.path, line.trim()));
@@ -217,7 +226,13 @@ fn nothing_breaks_replay() {
         let is_tls = source.path.starts_with("proto/host/src/tls/");
         // Runs on real processes are not replayed.
         let is_real = source.path.starts_with("sim/src/drivers/real/");
-        if is_tls || is_real || !bound.iter().any(|room| source.path.starts_with(room)) {
+        // Neither is the example of a runtime.
+        let is_example = source.path.starts_with("proto/examples/threads/");
+        if is_tls
+            || is_real
+            || is_example
+            || !bound.iter().any(|room| source.path.starts_with(room))
+        {
             continue;
         }
         if exempt.contains(&source.path.as_str()) {
@@ -358,6 +373,56 @@ fn nothing_that_is_planted_ships() {
     refuse(&complaints);
 }
 
+/// The rooms of the core, each of which uses only those before it.
+const CORE_ROOMS: [&str; 12] = [
+    "mutant",
+    "basics",
+    "command",
+    "report",
+    "raft",
+    "store",
+    "storage",
+    "node",
+    "watch",
+    "rollback",
+    "archive",
+    "membership",
+];
+
+/// Each import names a room, and no re-export, which could hide where an item stands.
+#[test]
+fn the_rooms_of_the_core_import_one_way() {
+    let mut complaints = Vec::new();
+    for source in sources() {
+        let path = source.path.strip_prefix("core/src/");
+        let Some(path) = path.filter(|path| *path != "lib.rs") else { continue };
+        let modules: Vec<_> =
+            path.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect();
+        let place = CORE_ROOMS.iter().position(|room| *room == modules[0]);
+        let allowed = &CORE_ROOMS[..=place.expect("each room has its place in the order")];
+        let code: String = lines_with(&source.shipped, "").map(|(_, line)| line).collect();
+        let library = "super::".repeat(modules.len());
+        let rooms = names_after(&code, "crate::").chain(names_after(&code, &library));
+        let upwards = rooms.filter(|name| !allowed.contains(name));
+        complaints.extend(upwards.map(|name| format!("{} imports {name}", source.path)));
+    }
+    refuse(&complaints);
+}
+
+/// They show what a stranger can write.
+#[test]
+fn the_examples_of_a_runtime_use_no_hidden_room() {
+    let library = fs::read_to_string(root().join("core/src/lib.rs")).expect("it is there");
+    let hidden = Vec::from_iter(names_after(&library, "#[doc(hidden)]\npub mod "));
+    assert!(hidden.contains(&"raft"), "{hidden:?}");
+    let mut complaints = Vec::new();
+    for source in sources().iter().filter(|source| source.path.starts_with("proto/examples/")) {
+        let used = names_after(&source.shipped, "keel_core::").filter(|name| hidden.contains(name));
+        complaints.extend(used.map(|name| format!("{} imports {name}", source.path)));
+    }
+    refuse(&complaints);
+}
+
 /// The modules of the server, each of which uses only those before it.
 const MODULES: [&str; 6] = ["telemetry", "node", "identity", "api", "peer", "member"];
 
@@ -487,10 +552,7 @@ fn each_form_of_an_import_is_read() {
 fn a_type_name_stands_once_in_a_crate() {
     let mut seen: BTreeMap<(String, String), String> = BTreeMap::new();
     let mut complaints = Vec::new();
-    // A successor may have the name of the frozen type that it replaces.
-    let counts =
-        |source: &&Source| source.path.contains("/src/") && !source.path.contains("/compat");
-    for source in sources().iter().filter(counts) {
+    for source in sources().iter().filter(|source| source.path.contains("/src/")) {
         let (room, _) = source.path.rsplit_once("/src/").expect("a crate's folder");
         for line in source.text.lines() {
             let line = line.trim_start();
