@@ -1,11 +1,10 @@
 //! A member whose state is intact, but differs from the others'.
 
 use bytes::Bytes;
-use keel_core::node::{Named, repaired};
 use keel_core::storage::disk::Lane;
 use keel_core::storage::planner::FileOptions;
 use keel_core::store::mvcc::Store;
-use keel_core::{Mark, NodeId, Planner, Restored, Term};
+use keel_core::{HardState, Mark, NodeId, Planner, Restored, Term, Write};
 use keel_host::disk::CommitMethod;
 use keel_host::storage::Storage;
 use keel_storage::DataDir;
@@ -23,6 +22,7 @@ use keel_wire::messages::pb::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use pb::maintenance_client::MaintenanceClient;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 const TRUTH: &[u8] = b"what everybody wrote";
@@ -57,15 +57,14 @@ async fn read(cluster: u64, file: &[u8]) -> Restored {
 /// Writes a data directory with a given state.
 async fn write(dir: &Path, me: NodeId, term: u64, state: Restored) {
     let cluster = state.cluster.id;
-    let mut named = Named::default();
-    named.hear(Term(term));
-    let (write, checkpoint) = repaired(me, state, &named).expect("a member");
+    let hard = HardState { term: Term(term).max(state.term), vote: me, commit: state.index };
+    let write = Write { hard: Some(hard), ..Write::default() };
     let mut disk =
         MapDisk::open(DataDir::lock(dir).expect("nobody has it"), CommitMethod::default())
             .expect("a directory");
     let mut planner = Planner::create(FileOptions { cluster, node: me, ..FileOptions::default() });
     planner.persist(Mark(1), write);
-    planner.store(Mark(1), checkpoint);
+    planner.store(Mark(1), Arc::new(state.checkpoint()));
     let mut plans = 0;
     loop {
         for lane in [Lane::Log, Lane::Bulk] {
