@@ -60,7 +60,11 @@ fn without_fragments(list: &str) -> String {
     let cut = |item: &str| {
         let url = item.find("://").unwrap_or(item.len());
         let end = item[url..].find('#').map_or(item.len(), |fragment| url + fragment);
-        item[..end].to_owned()
+        // What stands in the place of the port may be the beginning of a password, which has to be refused whole.
+        let (_, port) = split_host_port(item[..end].trim());
+        let is_password =
+            item[end..].contains('@') && port.is_some_and(|port| port.parse::<u16>().is_err());
+        String::from(if is_password { item } else { &item[..end] })
     };
     Vec::from_iter(list.split(',').map(cut)).join(",")
 }

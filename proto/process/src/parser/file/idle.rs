@@ -69,6 +69,15 @@ impl Search<'_> {
                     is_known: setting.is_some(),
                 });
             }
+            self.found.extend(listed_flags(value).map(|(name, text)| IdleKey {
+                place: KeyPlace {
+                    line: *line,
+                    keys: path.iter().chain([&name]).map(|key| String::from(*key)).collect(),
+                },
+                text: Some(text.into()),
+                is_in_template,
+                is_known: false,
+            }));
             let is_template = is_in_template || self.is_used(*anchor) && known.is_none();
             self.section(value, &path, Section { is_template, is_merged });
         }
@@ -77,4 +86,11 @@ impl Search<'_> {
     fn is_used(&self, anchor: Option<usize>) -> bool {
         anchor.is_some_and(|anchor| self.documents.used_anchors.contains(&anchor))
     }
+}
+
+/// The names and values of the flags in a list, such as a manifest has for a command line.
+fn listed_flags(node: &Node) -> impl Iterator<Item = (&str, &str)> {
+    let items = if let Node::List(items) = node { &items[..] } else { &[] };
+    let flags = items.iter().filter_map(|item| item.text()?.strip_prefix("--"));
+    flags.map(|flag| flag.split_once('=').unwrap_or((flag, "true")))
 }
