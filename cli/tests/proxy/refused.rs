@@ -49,6 +49,14 @@ fn flags_that_make_no_sense_are_refused() {
              slow requests",
         ),
         (
+            "grpc-proxy start --listen-addr=127.0.0.1",
+            "listen tcp 127.0.0.1: bind: address 127.0.0.1: missing port in address",
+        ),
+        (
+            "grpc-proxy start --listen-addr=127.0.0.1:0 --metrics-addr=http://127.0.0.1",
+            "listen tcp 127.0.0.1: bind: address 127.0.0.1: missing port in address",
+        ),
+        (
             "grpc-proxy start --listen-addr=192.0.2.1:1",
             "listen tcp 192.0.2.1:1: bind: cannot assign requested address",
         ),
@@ -58,7 +66,7 @@ fn flags_that_make_no_sense_are_refused() {
         assert_eq!(output.stderr.lines().last(), Some(line), "{words}");
         assert_eq!(output.status.code(), Some(1), "{words}");
         // Only a start resolves names and binds its port.
-        if !line.contains("resolve to") && !line.contains("bind") {
+        if !line.contains("resolve to") && !line.contains("cannot assign") {
             Tool::ours("etcd").run(&format!("check-flags {words}")).says(1, line);
         }
     }

@@ -111,6 +111,9 @@ impl GrpcProxy {
                 "cannot listen on TLS for {place}: KeyFile and CertFile are not presented"
             )));
         }
+        let metrics = target(&self.metrics_addr)
+            .map_or(self.metrics_addr.as_str().into(), |(_, place)| place);
+        [self.listen_addr.as_str()].into_iter().chain(some(&metrics)).try_for_each(check_port)?;
         client_memory(self.client_memory_bytes, REQUEST_MAX).map_err(ExitError::new)?;
         some(&self.advertise_client_url).map(|url| self.to_itself(url, has_tls)).transpose()?;
         let urls = Vec::from_iter(self.named.known()?.into_iter().map(|endpoint| endpoint.url));
@@ -354,6 +357,14 @@ async fn resolved(place: &str) -> Result<ListenAddress, ExitError> {
     }
     let found = keel_host::net::resolve_listener(place).await;
     found.map(|addr| in_both_families(addr).into()).map_err(|error| unbound(place, &error))
+}
+
+/// What [`resolved`] refuses without a lookup.
+fn check_port(place: &str) -> Result<(), ExitError> {
+    if socket_path(place).is_none() {
+        keel_host::net::split_place(place).map_err(|error| unbound(place, &error))?;
+    }
+    Ok(())
 }
 
 /// The value of a flag; `None` if it is empty.

@@ -22,4 +22,4 @@ pub use dns::{SrvRecord, lookup_srv};
 pub use proxy::{proxy_for, tunnel};
 #[cfg(unix)]
 pub use resolve::lookup_names;
-pub use resolve::{lookup_host, resolve_blocking, resolve_first, resolve_listener};
+pub use resolve::{lookup_host, resolve_blocking, resolve_first, resolve_listener, split_place};

@@ -25,7 +25,7 @@ pub async fn lookup_host(host: &str) -> io::Result<Vec<IpAddr>> {
 
 /// The addresses of a `host:port`: at least one, the preferred one first.
 pub(super) async fn resolve(place: &str) -> io::Result<Vec<SocketAddr>> {
-    let (host, port) = split(place)?;
+    let (host, port) = split_place(place)?;
     addresses(host, port).await
 }
 
@@ -54,7 +54,7 @@ pub async fn resolve_listener(place: &str) -> io::Result<SocketAddr> {
 ///
 /// As [`resolve_first`].
 pub fn resolve_blocking(place: &str) -> io::Result<Vec<SocketAddr>> {
-    let (host, port) = split(place)?;
+    let (host, port) = split_place(place)?;
     with_port(find_addresses(host), port)
 }
 
@@ -65,8 +65,12 @@ pub async fn lookup_names(address: IpAddr) -> Vec<String> {
     LOOKUPS.run(address, find_names).await.unwrap_or_default()
 }
 
-/// As in Go, a missing host is this machine.
-fn split(place: &str) -> io::Result<(&str, u16)> {
+/// The host and the port of a `host:port`. As in Go, a missing host is this machine.
+///
+/// # Errors
+///
+/// The port is missing or invalid.
+pub fn split_place(place: &str) -> io::Result<(&str, u16)> {
     let invalid =
         |why| io::Error::new(io::ErrorKind::InvalidInput, format!("address {place}: {why}"));
     let (host, port) = split_host_port(place);
