@@ -13,7 +13,6 @@ use keel_core::{
     Term, Ticket, View,
 };
 use keel_wire::files::bbolt::storage_version;
-use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -74,8 +73,6 @@ pub struct PublishedState {
     pub(crate) is_snapshot_refused: AtomicBool,
     /// Whether a quarantined copy would then be deleted.
     pub(crate) has_spare_copy: AtomicBool,
-    /// Which peers take extensions. The peer port writes it, since `PeerInput` cannot grow.
-    extension_takers: Mutex<BTreeMap<NodeId, bool>>,
     tokens: Mutex<Tokens>,
     ids: AtomicU64,
 }
@@ -101,7 +98,6 @@ impl PublishedState {
             lacks_room: AtomicBool::new(false),
             is_snapshot_refused: AtomicBool::new(false),
             has_spare_copy: AtomicBool::new(false),
-            extension_takers: Mutex::default(),
             tokens,
             ids: AtomicU64::new(first_id),
         })
@@ -129,10 +125,6 @@ impl PublishedState {
     /// Notes that the member list shows this member. Called by the driver only.
     pub(crate) fn set_listed(&self) {
         self.listed.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn extension_takers(&self) -> MutexGuard<'_, BTreeMap<NodeId, bool>> {
-        self.extension_takers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn is_learner(&self) -> bool {
@@ -270,10 +262,6 @@ impl Handle {
     /// The peer that takes requests for the leader, while they cannot go directly.
     pub(crate) fn relay(&self) -> Option<NodeId> {
         self.shared.health.relay()
-    }
-
-    pub(crate) fn set_takes_extensions(&self, peer: NodeId, takes: bool) {
-        self.shared.extension_takers().insert(peer, takes);
     }
 
     /// The newest applied revision, and the status of the node.

@@ -73,7 +73,7 @@ pub struct HubHandle {
     streams: Arc<AtomicU64>,
     /// The number of open streams.
     open: Arc<AtomicUsize>,
-    /// Whether the hub has to drop its older states at the next tick. `HubCall` cannot grow.
+    /// Whether the hub has to drop its older states at the next tick.
     must_give_way: Arc<AtomicBool>,
     /// Its place among the hubs, if there are several.
     route: Option<HubRoute>,

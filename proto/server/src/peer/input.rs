@@ -27,6 +27,8 @@ pub enum PeerInput {
         queue: mpsc::Sender<StreamMessage>,
         /// Whether it may be sent proposals that name a term: see [`Message::is_for_one_term`].
         checks_term: bool,
+        /// Whether it may be sent [extensions](Message::is_extension).
+        takes_extensions: bool,
     },
     /// A member that this member's log does not name yet has sent a request: it was added while
     /// this one lagged behind, and may be the leader by now.

@@ -318,12 +318,17 @@ impl<H: Host> Driver<H> {
             PeerInput::Up { peer, version } => Input::LinkUp { peer, version },
             PeerInput::Down { peer } => Input::LinkDown { peer },
             PeerInput::ProcessGone { peer } => Input::Gone { peer },
-            PeerInput::StreamOpened { peer, channel, queue, checks_term } => {
+            PeerInput::StreamOpened {
+                peer,
+                channel,
+                queue,
+                checks_term,
+                takes_extensions: takes,
+            } => {
                 self.links.attach_stream(peer, channel, queue, checks_term);
                 if channel == Channel::Messages {
                     let input = Input::PeerChecksTerm { peer, checks: checks_term };
                     self.node.step(now, input);
-                    let takes = self.publisher.takes_extensions(peer);
                     self.links.set_takes_extensions(peer, takes);
                     self.node.step(now, Input::PeerTakesExtensions { peer, takes });
                 }

@@ -95,11 +95,6 @@ impl StatePublisher {
         }
     }
 
-    /// What a peer has said when it last opened its stream.
-    pub(in crate::member) fn takes_extensions(&self, peer: NodeId) -> bool {
-        self.shared.extension_takers().get(&peer) == Some(&true)
-    }
-
     /// Updates the auth tokens.
     pub(crate) fn forward_token_change(&self, now: Instant, news: Token) {
         self.shared.apply_token_change(now, news);

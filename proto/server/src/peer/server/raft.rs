@@ -59,10 +59,16 @@ impl PeerServerState {
             return Err(RequestError::new(StatusCode::PRECONDITION_FAILED, "to field mismatch"));
         }
         let (queue, messages) = mpsc::channel(QUEUE);
-        self.shared.handle.set_takes_extensions(from, headers::takes_extensions(headers));
+        let takes_extensions = headers::takes_extensions(headers);
         let checks_term = headers::checks_term(headers);
-        self.send_to_driver(PeerInput::StreamOpened { peer: from, channel, queue, checks_term })
-            .await?;
+        self.send_to_driver(PeerInput::StreamOpened {
+            peer: from,
+            channel,
+            queue,
+            checks_term,
+            takes_extensions,
+        })
+        .await?;
         let metrics = &self.shared.metrics;
         let counters = (metrics.sent_to(from), metrics.lost_to(from));
         let endless = StreamBody::new(channel, self.me.member, from, messages, counters);
