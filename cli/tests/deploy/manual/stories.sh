@@ -155,7 +155,9 @@ back_up() {
 redirect_clients() {
   for host in etcd-1 etcd-2; do ssh $host systemctl kill --signal STOP etcd; done
   until exports etcd-0 '^keel_redirected_total.* [1-9]'; do
-    ETCDCTL_ENDPOINTS=https://etcd-0:2379 ETCDCTL_COMMAND_TIMEOUT=1s etcdctl get /probe &>/dev/null || true
+    # A call is refused only if its client has another endpoint to try.
+    ETCDCTL_ENDPOINTS=https://etcd-0:2379,https://etcd-0.example.net:2379 ETCDCTL_COMMAND_TIMEOUT=1s \
+      etcdctl get /probe &>/dev/null || true
   done
   for host in etcd-1 etcd-2; do ssh $host systemctl kill --signal CONT etcd; done
   eventually etcdctl endpoint health
